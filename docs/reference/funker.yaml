@@ -117,6 +117,8 @@ functions:
     env_file: [thumbnail.env]
     dev:                          # any settings, only for `funker dev` and `funker run`
       env: {SIZE: "50"}
+      inherit: [REGION]           # shared with production
+      drop: [token, tls]          # left out. A copy must name all that production has
     secrets:
       - token                     # mounted at /run/secrets/token
       - {source: db-url, type: env, target: DATABASE_URL}   # as a variable
@@ -149,6 +151,8 @@ secrets:                          # secrets that the project creates; others mus
   tls: {environment: TLS_KEY}
 configs:
   sizes: {file: ./sizes.toml}
+volumes:
+  thumbs: {external: true}        # may belong to another project
 
 environments:                     # `funker deploy --environment staging`
   production:
@@ -157,6 +161,8 @@ environments:                     # `funker deploy --environment staging`
       scale: {min: 2}
   staging:
     suffix: -staging              # the same swarm, with this suffix on function names
+    inherit: [SIZE, REGION]       # as under `dev`, for all functions
+    drop: [token, tls]
     # shared: [resize]            # use production's functions instead of deploying these
     functions:
       thumbnail: {replicas: 1}

@@ -20,6 +20,8 @@ defaults:
     AWS_SHARED_CREDENTIALS_FILE: /run/secrets/s3_login
   read_only: false                      # for the dump
   user: root
+volumes:
+  shop_uploads: {external: true}        # the app's volume
 functions:
   shop-backup:
     handler: handler:backup

@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from funker.cli import output
+from funker.cli.copy_prompt import complete_entries
 from funker.cli.exit_codes import UsageError
 from funker.cli.projects import is_source, project_of
 from funker.protocol.defaults import RUN_ONCE_VARIABLE
@@ -90,6 +91,7 @@ def select_functions(
     *,
     is_strict: bool = False,
     project_flag: str = "",
+    may_ask: bool = True,
     kept: Callable[[str], Mapping[str, Any]] | None = None,
     warn: Callable[[str], object] = output.warn,
     note: Callable[[str], object] = output.note,
@@ -99,7 +101,7 @@ def select_functions(
     `--file` and `--environment` may come from variables that were set for `deploy`. So unless
     `is_strict` is set, a source outside of the project is only a warning. `project_flag` names an
     option that is an error without a project. `kept` returns a single function's earlier settings,
-    given its name.
+    given its name. With `may_ask`, a terminal is asked for what an environment's entry lacks.
 
     From here on, messages mask the functions' values that came from variables.
     """
@@ -107,7 +109,8 @@ def select_functions(
     from funker.spec.parse.masking import hidden
 
     request = request._replace(flags=origins.marked_flags(request.flags, os.environ))
-    selection = _select(request, kept, warn, is_strict=is_strict, project_flag=project_flag)
+    select = partial(_select, request, kept, warn, is_strict=is_strict, project_flag=project_flag)
+    selection = with_complete_entries(select, may_ask=may_ask)
     values: list[str] = []
     for function in selection.functions:
         secrets = [hidden(content.secret_variable) for content in function.contents.values()]
@@ -118,6 +121,15 @@ def select_functions(
     output.set_sources(map(Path, dict.fromkeys(filter(None, sources))))
     if selection.findings:
         note(selection.findings)
+    return selection
+
+
+def with_complete_entries(select: Callable[[], Selection], *, may_ask: bool) -> Selection:
+    """Return a selection whose copies name all resources of production. Raises `FileError`."""
+    selection = select()
+    if omissions := [each for function in selection.functions for each in function.omissions]:
+        complete_entries(omissions, may_ask=may_ask)
+        return with_complete_entries(select, may_ask=False)
     return selection
 
 

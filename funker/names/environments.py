@@ -25,6 +25,8 @@ class Environment(NamedTuple):
     is_preview: bool = False
     #: Unix time at which the environment expires. 0 if it never expires.
     expires: int = 0
+    #: Functions of production that the environment uses.
+    shared: frozenset[str] = frozenset()
 
     @property
     def qualified_name(self) -> str:
@@ -38,14 +40,16 @@ class Environment(NamedTuple):
         project = fields.get("project", "")
         names = frozenset(fields["names"])
         functions = frozenset(fields["functions"])
+        shared = frozenset(fields.get("shared", ()))
         if not all(type(value) is str for value in (name, suffix, project, *names, *functions)):
             raise TypeError("expected only strings")
         is_preview = bool(fields.get("is_preview"))
         expires = int(fields.get("expires", 0))
-        return cls(name, suffix, names, functions, project, is_preview, expires)
+        return cls(name, suffix, names, functions, project, is_preview, expires, shared)
 
     def to_json(self) -> dict[str, Any]:
-        return self._asdict() | {"names": sorted(self.names), "functions": sorted(self.functions)}
+        sets = {"names": self.names, "functions": self.functions, "shared": self.shared}
+        return self._asdict() | {key: sorted(names) for key, names in sets.items()}
 
 
 class Environments:
@@ -117,11 +121,9 @@ class Environments:
     def receives_events(self, function: str, environments: Collection[Environment]) -> bool:
         """Whether the function receives events sent to `environments` (empty for production).
 
-        A production function also receives the events of environments that have no copy of it. It
-        never receives those of previews: a test order there must not send a real email.
+        A production function gets an environment's events only if that lists it as shared: a test
+        order must not send a real email.
         """
         if (function_environment := self._by_function.get(function)) is not None:
             return function_environment in environments
-        return not any(
-            environment.is_preview or function in environment.names for environment in environments
-        )
+        return not environments or any(function in each.shared for each in environments)

@@ -4,6 +4,8 @@ reader               parses a project or a function's own settings file
 yaml_document        YAML with string values and source positions
 merge                merges layers of settings
 build_settings       the settings of a Dockerfile's build, in Compose's forms
+copies               what `dev`, `run`, previews and environments get of production
+copy_entries         the entries that such copies lack, and the refusal that prints them
 preview_settings     the defaults of preview environments
 contents             secrets and configs whose content is in the project
 last_applied         the options of a function's last deploy

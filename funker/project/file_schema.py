@@ -68,6 +68,11 @@ def schema() -> dict[str, Any]:
     function_schema["type"] = ["object", "null"]
     functions = {"type": "object", "additionalProperties": {"$ref": "#/$defs/Function"}}
     settings = {"$ref": "#/$defs/Function"}
+    name_lists = {
+        "inherit": _LIST | {"description": "What a copy shares with production, by name."},
+        "drop": _LIST | {"description": "What a copy goes without, by name."},
+    }
+    function_schema["properties"] |= name_lists
     function_schema["properties"]["dev"] = settings | {
         "description": "Settings that only `funker dev` and `funker run` use."
     }
@@ -83,6 +88,12 @@ def schema() -> dict[str, Any]:
         },
     }
     secrets = {"type": "object", "additionalProperties": secret}
+    volume = {
+        "type": "object",
+        "required": ["external"],
+        "additionalProperties": False,
+        "properties": {"external": {"const": True, "description": "May be another project's."}},
+    }
     environment = {
         "type": "object",
         "additionalProperties": False,
@@ -95,6 +106,7 @@ def schema() -> dict[str, Any]:
                 "description": "How long the environment stays after its last deploy: 14d, never.",
             },
             "cleanup": {"type": "string", "description": "The function to call before removal."},
+            **name_lists,
             "defaults": settings,
             "functions": functions,
         },
@@ -118,6 +130,7 @@ def schema() -> dict[str, Any]:
                     "environments": {"type": "object", "additionalProperties": environment},
                     "secrets": secrets,
                     "configs": secrets,
+                    "volumes": {"type": "object", "additionalProperties": volume},
                 },
             },
         },

@@ -14,6 +14,7 @@ Settings are applied in this order; later ones win: the defaults, the file in th
 directory, the function's entry, the environment's defaults, its entry there, and options.
 For `dev` and `run`, the `dev` sections follow in the same order, before the options.
 A preview, like `preview/42`, has the settings of the entry `preview`, if there is one.
+`copies` decides what these, and environments with a suffix, get of production.
 docs/guides/projects.md explains the file to users.
 """
 
@@ -27,15 +28,16 @@ import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Annotated, Any, NamedTuple, TypeVar
+from typing import Annotated, Any, Literal, NamedTuple, TypeVar
 
 from pydantic import BeforeValidator, Field
 
 from funker.images.source.address import is_git
-from funker.project import preview_settings
+from funker.project import copies, preview_settings
 from funker.project.build_settings import COMPOSE_HINT, all_build_secrets, build_settings
 from funker.project.contents import Content, check_commands, contents_of
-from funker.project.last_applied import merge_with_previous, without_replaced_variables
+from funker.project.copy_entries import DEV, Omission
+from funker.project.last_applied import merge_with_previous
 from funker.project.merge import ITEM_TYPES, Fields, merged, parse_item
 from funker.project.yaml_document import Document, FileError, Path_
 from funker.protocol.errors import FunkerError
@@ -43,6 +45,7 @@ from funker.spec import (
     CallPolicy,
     FunctionConfig,
     FunctionSpec,
+    Mount,
     ScalePolicy,
     SpecError,
     Triggers,
@@ -69,8 +72,8 @@ from funker.spec.web_defaults import is_background_worker
 _HAS_DEFAULT = re.compile(r"\$\{\w+:?[-+]")
 #: File names in order of precedence.
 FILES = ("funker.yaml", "funker.yml")
-#: The key of the settings that only `dev` and `run` use. No deploy reads them.
-_DEV = "dev"
+#: The keys of a copy's entry that name resources of production.
+_NAME_LISTS = ("inherit", "drop")
 V = TypeVar("V", bound=Value)
 
 #: The settings that are nested mappings, each with its type.
@@ -98,8 +101,16 @@ class _Environment(Value):
     expires: Annotated[float | None, BeforeValidator(_parse_ttl)] = None
     #: The function to call before the removal. It is deployed only in environments that name it.
     cleanup: str = ""
+    #: Resources of production that all functions get, or go without.
+    inherit: tuple[str, ...] = ()
+    drop: tuple[str, ...] = ()
     defaults: dict[str, Any] | None = None
     functions: dict[str, Any] = Field(default_factory=dict)
+
+
+class _Volume(Value):
+    #: The volume may belong to another project.
+    external: Literal["true"]
 
 
 class _File(Value):
@@ -111,6 +122,18 @@ class _File(Value):
     environments: dict[str, Any] = Field(default_factory=dict)
     secrets: dict[str, Any] | None = None
     configs: dict[str, Any] | None = None
+    volumes: dict[str, _Volume] = Field(default_factory=dict)
+
+
+class DevTarget(NamedTuple):
+    """How `dev` or `run` keeps its functions apart from production."""
+
+    #: The fields whose resources the command replaces or ignores.
+    harmless: Collection[str]
+    #: Appended to the names of volumes. Empty if the command gives them directories instead.
+    volume_suffix: str
+    #: The functions that they may call. None if their controller has no others.
+    names: Collection[str] | None
 
 
 class DesiredFunction(NamedTuple):
@@ -133,10 +156,12 @@ class DesiredFunction(NamedTuple):
     #: Those of the `settings` that come from options. None outside of a project's file.
     flags: Fields | None = None
     dev_sections: _DevSections | None = None
+    #: The resources of production that the entry of this copy doesn't name. `config` lacks them.
+    omissions: tuple[Omission, ...] = ()
 
-    def for_dev(self, warn: Callable[[str], object]) -> DesiredFunction:
-        """Return the function with its `dev` sections. Raises `FileError` or `SpecError`."""
-        return self.dev_sections.applied_to(self, warn) if self.dev_sections else self
+    def for_dev(self, target: DevTarget, warn: Callable[[str], object]) -> DesiredFunction:
+        """Return the copy for `dev` or `run`. Raises `FileError` or `SpecError`."""
+        return self.dev_sections.applied_to(self, target, warn) if self.dev_sections else self
 
     @property
     def name(self) -> str:
@@ -158,6 +183,8 @@ class Project(NamedTuple):
     warnings: tuple[str, ...]
     #: The content of the functions' environment label. None if the environment has no suffix.
     environment: EnvironmentLabel | None = None
+    #: The volumes that may belong to other projects.
+    external_volumes: tuple[str, ...] = ()
 
     @property
     def is_preview(self) -> bool:
@@ -265,7 +292,7 @@ def read_function(
     config = _validated_config(origin["name"], fields, layers, {**not_in_file, **flags})
     locate = partial(_located, layers, {**not_in_file, **flags})
     check_commands(config, settings, {}, variables, locate=locate)
-    dev = _DevSections(layers, fields, flags, environ, ignored)
+    dev = _DevSections(layers, fields, flags, environ, copies.volumes_of(own), ignored)
     return DesiredFunction(config.name, config, settings, locate=locate, dev_sections=dev)
 
 
@@ -313,7 +340,7 @@ def read_project(
         env_config = env_config.model_copy(
             update={"suffix": f"{env_config.suffix}-{slug}", "expires": ttl_s}
         )
-    for name in ("shared", "expires", "cleanup"):
+    for name in ("shared", "expires", "cleanup", *_NAME_LISTS):
         if getattr(env_config, name) and not env_config.suffix:
             problem = "without a `suffix` the environment's functions are production's"
             hint = f"Remove `{name}`, or add a `suffix`."
@@ -355,32 +382,39 @@ def read_project(
         if key in left_out:
             continue
         layers = [_Layer(document, ("defaults",)), _Layer(document, ("functions", key))]
-        if environment_path:
-            layers += [
-                _Layer(document, (*environment_path, "defaults")),
-                _Layer(document, (*environment_path, "functions", key)),
-            ]
         settings = [layer.settings(variables) for layer in layers]
-        if function_file := function_settings_file(str(merged(*settings).get("source", ""))):
+        entry_path = ("environments", entry, "functions", key)
+        entry_layers = [
+            _Layer(document, (*environment_path, "defaults")),
+            _Layer(document, entry_path),
+        ]
+        entry_layers = entry_layers if environment_path else []
+        entries = [
+            layer.entry(variables) if env_config.suffix else copies.Entry(layer.settings(variables))
+            for layer in entry_layers
+        ]
+        overrides = [each.settings for each in entries]
+        source = merged(*settings, *overrides).get("source", "")
+        if function_file := function_settings_file(str(source)):
             function_document, function_variables = _open(function_file, environ)
             layers.insert(1, _Layer(function_document, ()))
             settings.insert(1, layers[1].settings(function_variables))
             warnings += _warnings(function_document, function_variables)
-        own_flags = _flags_for(merged(*settings), flags)
-        fields = merged(*settings, own_flags)
+        layers += entry_layers
+        production = merged(*settings)
+        volumes = copies.volumes_of(production)
+        own_flags = _flags_for(merged(production, *overrides), flags)
+        overrides.append(own_flags)
+        entries.append(copies.Entry(own_flags, env_config.inherit, env_config.drop))
+        fields = merged(production, *overrides)
+        unnamed: Sequence[copies.Resource] = ()
+        if env_config.suffix:
+            _validated_config(key, copies.overridden(production, overrides), layers, flags)
+            base = preview_settings.in_preview(production) if branch else production
+            fields, unnamed = copies.decide(base, entries, harmless=["http_host"] if branch else [])
+            fields = copies.with_own_volumes(fields, volumes, env_config.suffix)
         if branch:
-            first_override = len(settings) - (2 if environment_path else 0)
-            production = merged(*settings[:first_override])
-            preview_overrides = [*settings[first_override:], own_flags]
-            warnings += _check_inherited_settings(
-                key, production, preview_overrides, layers[:first_override]
-            )
-            _validated_config(key, merged(production, *preview_overrides), layers, flags)
-            base = preview_settings.in_preview(production, (*names.names, *names.shared))
-            fields = merged(base, *preview_overrides)
-            fields |= previews.host_setting(
-                key + env_config.suffix, fields, preview_overrides, hosts
-            )
+            fields |= previews.host_setting(key + env_config.suffix, fields, overrides, hosts)
         _check_name_at(document, ("functions", key), key)
         _check_name_at(document, (*environment_path, "suffix"), key + env_config.suffix)
         config = _validated_config(key + env_config.suffix, fields, layers, flags)
@@ -390,10 +424,11 @@ def read_project(
                 error = SpecError("http-host", f"{other} has the address {address}, too", hint=hint)
                 raise _error_at(error, layers, (_key(error),))
         if env_config.suffix:
+            config = copies.with_own_calls(config, entries, (*names.names, *names.shared))
             config = config.changed(labels=config.labels | names.label())
         locate = partial(_located, layers, own_flags)
         check_commands(config, fields, contents, variables, locate=locate)
-        dev = _DevSections(layers, fields, own_flags, environ)
+        dev = _DevSections(layers, fields, own_flags, environ, volumes)
         functions.append(
             DesiredFunction(
                 key,
@@ -404,6 +439,7 @@ def read_project(
                 locate,
                 flags=own_flags,
                 dev_sections=dev,
+                omissions=tuple(Omission(path, entry_path, resource) for resource in unnamed),
             )
         )
     secrets = all_build_secrets(document, variables)
@@ -419,6 +455,7 @@ def read_project(
         tuple(functions),
         tuple(dict.fromkeys([*_warnings(document, variables, environment_path), *warnings])),
         names if env_config.suffix else None,
+        tuple(file.volumes),
     )
 
 
@@ -508,28 +545,6 @@ def _environment(document: Document, file: _File, entry: str) -> _Environment:
     return env_config
 
 
-def _check_inherited_settings(
-    key: str, production: Fields, overrides: Sequence[Fields], layers: list[_Layer]
-) -> list[str]:
-    """Return a warning if a preview inherits sensitive variables from production.
-
-    Raises `FileError` if it would inherit production's secrets, volumes or release command.
-    """
-    for field in preview_settings.PRODUCTION_DATA_FIELDS:
-        if production.get(field) and not any(field in override for override in overrides):
-            hint = (
-                "Set a value for previews, or `null`: `environments: {preview: {functions: "
-                f"{{{key}: {{{field}: ...}}}}}}}}`."
-            )
-            error = SpecError(field, f"a preview doesn't get production's {field}", hint=hint)
-            raise _error_at(error, layers, (field,))
-    if not (
-        inherited := ", ".join(preview_settings.risky_variables(production, merged(*overrides)))
-    ):
-        return []
-    return [f"{key} has production's {inherited}. Set or repeat it in the environment's entry"]
-
-
 def _check_suffix(document: Document, path: Path_, suffix: str) -> None:
     """Raise `FileError` if an empty variable truncates the suffix.
 
@@ -547,18 +562,39 @@ class _Layer(NamedTuple):
     document: Document
     path: Path_
 
-    def settings(self, environ: Mapping[str, str]) -> dict[str, Any]:
-        """Return the settings, with paths relative to the current directory. Raises `FileError`."""
+    def entry(self, environ: Mapping[str, str]) -> copies.Entry:
+        """Return the section as the entry of a copy. Raises `FileError`."""
+        content = self._content()
+        settings = self.settings(environ, ignored=_NAME_LISTS)
+        variables = content.get("env", {})
+        if variables is None and not settings["env"]:
+            settings["env"] = None
+        if isinstance(variables, list):
+            variables = self._pairs("env", variables)
+        bare = [name for name, value in (variables or {}).items() if value is None]
+        return copies.Entry(settings, self._names("inherit"), self._names("drop"), bare)
+
+    def _names(self, key: str) -> list[str]:
+        names = self._content().get(key) or []
+        if not isinstance(names, list) or not all(isinstance(name, str) for name in names):
+            raise self.document.error_at((*self.path, key), "expected names, like `[TZ, REGION]`")
+        return names
+
+    def _content(self) -> dict[str, Any]:
         content = self.document.content
         for key in self.path:
             content = (content or {}).get(key)
-        if content is None:
-            return {}
-        if not isinstance(content, dict):
+        if content is not None and not isinstance(content, dict):
             raise self.document.error_at(self.path, "expected settings, like `timeout: 30s`")
+        return content or {}
+
+    def settings(
+        self, environ: Mapping[str, str], *, ignored: Collection[str] = ()
+    ) -> dict[str, Any]:
+        """Return the settings, with paths relative to the current directory. Raises `FileError`."""
         settings: dict[str, Any] = {}
-        for name, value in content.items():
-            if name == _DEV and not _is_for_dev(self.path):
+        for name, value in self._content().items():
+            if name in ignored or (name == DEV and not _is_for_dev(self.path)):
                 continue
             if name not in (*FunctionConfig.model_fields, "env_file") or name == "name":
                 if self.path or not name.startswith("x-"):
@@ -655,21 +691,21 @@ class _DevSections(NamedTuple):
     fields: Fields
     flags: Fields
     environ: Mapping[str, str]
+    #: The volumes that the files give to production.
+    volumes: Sequence[Mount]
     ignored: Collection[str] = ()
 
     def applied_to(
-        self, function: DesiredFunction, warn: Callable[[str], object]
+        self, function: DesiredFunction, target: DevTarget, warn: Callable[[str], object]
     ) -> DesiredFunction:
-        sections = [_Layer(document, (*path, _DEV)) for document, path in self.layers]
+        sections = [_Layer(document, (*path, DEV)) for document, path in self.layers]
         sections = [section for section in sections if section.document.has(section.path)]
-        if not sections:
-            return function
-        overrides: list[Fields] = []
+        entries: list[copies.Entry] = []
         for section in sections:
             document = section.document
             variables = variables_in(document.path.parent, self.environ)
             shown = len(document.warnings)
-            overrides.append(section.settings(variables))
+            entries.append(section.entry(variables))
             paths = [
                 path for path in document.templates if path[: len(section.path)] == section.path
             ]
@@ -678,20 +714,39 @@ class _DevSections(NamedTuple):
                 *document.warnings[shown:],
             ):
                 warn(warning)
-        fields = dict(self.fields)
-        for override in (*overrides, self.flags):
-            used = {name: value for name, value in override.items() if name not in self.ignored}
-            fields = merged(without_replaced_variables(fields, used), used)
+        entries = [self._applicable(entry) for entry in (*entries, copies.Entry(self.flags))]
         layers = [*self.layers, *sections]
-        config = _validated_config(function.name, fields, layers, self.flags)
-        internal = {
-            name: text for name, text in function.config.labels.items() if is_internal_label(name)
-        }
+        overrides = [entry.settings for entry in entries]
+        _validated_config(
+            function.name, copies.overridden(self.fields, overrides), layers, self.flags
+        )
+        fields, unnamed = copies.decide(self.fields, entries, harmless=target.harmless)
+        if target.volume_suffix:
+            written = [mount for mount in copies.volumes_of(fields) if not mount.read_only]
+            volumes = [*self.volumes, *(() if "mounts" in self.flags else written)]
+            fields = copies.with_own_volumes(fields, volumes, target.volume_suffix)
+        config = function.config
+        if fields != self.fields:
+            internal = {
+                name: text for name, text in config.labels.items() if is_internal_label(name)
+            }
+            config = _validated_config(function.name, fields, layers, self.flags)
+            config = config.changed(labels=config.labels | internal)
+        if target.names is not None:
+            config = copies.with_own_calls(config, entries, target.names)
+        entry_path = (*_entry(self.layers), DEV)
         return function._replace(
-            config=config.changed(labels=config.labels | internal),
+            config=config,
             settings=fields,
             locate=partial(_located, layers, self.flags),
+            omissions=tuple(
+                Omission(self.layers[0].document.path, entry_path, each) for each in unnamed
+            ),
         )
+
+    def _applicable(self, entry: copies.Entry) -> copies.Entry:
+        used = {name: value for name, value in entry.settings.items() if name not in self.ignored}
+        return entry._replace(settings=used)
 
 
 def _is_for_dev(path: Path_) -> bool:
@@ -700,7 +755,7 @@ def _is_for_dev(path: Path_) -> bool:
         case ("environments" | "functions", _, *rest) | ("defaults", *rest):
             return _is_for_dev(tuple(rest))
         case _:
-            return path[:1] == (_DEV,)
+            return path[:1] == (DEV,)
 
 
 def _validated_config(
@@ -784,6 +839,8 @@ def _unknown_setting_hint(name: str) -> str:
     """Return a hint for an unknown setting."""
     if name == "build":
         return COMPOSE_HINT
+    if name in _NAME_LISTS:
+        return "It belongs into a `dev` section, a preview, or an environment with a `suffix`."
     if name == "timezone":
         return "Put it into the schedule, like `CRON_TZ=Europe/Berlin 0 9 * * *`."
     plain = name.replace("-", "_")
@@ -811,7 +868,7 @@ def _model(document: Document, kind: type[V], path: Path_) -> V:
             hint = suggest_setting(key, kind.model_fields)
             if key == "services":
                 hint = "Deploy a Compose file with `docker stack deploy`, and see `funker adopt`."
-            if key == _DEV or (key in FunctionConfig.model_fields and key != "name"):
+            if key == DEV or (key in FunctionConfig.model_fields and key != "name"):
                 hint = "Move it into a function's entry, or into `defaults`."
             raise document.error_at((*path, key), "no such setting", hint=hint, at_key=True)
     try:

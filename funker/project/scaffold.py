@@ -12,7 +12,8 @@ from pathlib import Path
 from typing import Any
 
 from funker.images.source.reader import name_of
-from funker.project import last_applied, origins
+from funker.project import copies, last_applied, origins
+from funker.project.copy_entries import DEV
 from funker.project.detection.functions import (
     DETECTED_FIELDS,
     WEB_SERVER_FIELDS,
@@ -40,6 +41,9 @@ from funker.spec.parse.values import SpecError, similar_name
 FUNCTION_FILE_TEMPLATE = b"""\
 # The settings for `funker deploy`, such as:
 # timeout: 30s
+# env: {MODE: live}
+# `funker dev` and `funker run` need their own value for each variable and secret:
+# dev: {env: {MODE: test}}
 """
 #: Settings of the build that a deployed function doesn't have, and that contain no paths.
 _BUILD_FIELDS = (
@@ -111,6 +115,9 @@ def scaffold_project(
         fields |= detected.get(name, {})
         if name in running:
             fields |= _deployed_settings(running[name], sources.get(name), detected.get(name, {}))
+        if name in sources and (dropped := _production_names(fields, sources[name])):
+            fields[DEV] = {"drop": dropped}
+            note(f"`funker dev` runs {name} without {', '.join(dropped)}. Set its own under `dev`")
         functions[name] = fields
     for name in sorted(sources.keys() & permanent.keys() - running.keys()):
         owner = permanent[name].labels[PROJECT_LABEL]
@@ -123,6 +130,18 @@ def scaffold_project(
             "`funker init --include NAME` writes a file that has them, too"
         )
     return {"name": project, "functions": with_references(functions, variables)}
+
+
+def _production_names(fields: Mapping[str, Any], source: Path) -> list[str]:
+    """Return the resources that an entry adds to the function's own file, and `dev` can lack."""
+    own: set[str] = set()
+    with contextlib.suppress(FunkerError):  # reading the project reports the error
+        own = {each.name for each in copies.resources_of(own_fields(str(source), os.environ))}
+    return [
+        resource.name
+        for resource in copies.resources_of(fields)
+        if resource.name not in own and resource.field not in ("http_host", *copies.COMMAND_FIELDS)
+    ]
 
 
 def _matching(patterns: Collection[str], names: Collection[str]) -> set[str]:

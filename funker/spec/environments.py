@@ -125,6 +125,7 @@ def environments(functions: Mapping[str, Mapping[str, str]]) -> list[Environment
             owner,
             is_preview=group.is_preview,
             expires=0 if group.expiry == math.inf else int(group.expiry),
+            shared=frozenset(group.shared),
         )
         for (owner, name, suffix), group in groups.items()
     ]

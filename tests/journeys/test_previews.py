@@ -40,7 +40,10 @@ functions:
     triggers: {subscribe: order.made, schedule: "0 3 * * *"}
   drop: {source: drop}
 environments:
-  staging: {suffix: -staging, functions: {web: {http_host: staging.example.com}}}
+  staging:
+    suffix: -staging
+    inherit: [SCHEMA, stripe]
+    functions: {web: {http_host: staging.example.com}}
   preview:
     cleanup: drop
     expires: ${LIFE:-14d}

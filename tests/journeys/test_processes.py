@@ -174,6 +174,7 @@ def test_a_preview_and_dev_have_their_own_urls(platform, program):
     (program.source / "funker.yaml").write_text(
         "name: urls\nfunctions:\n  site:\n    source: .\n    port: 18003\n    public: true\n"
         "    http_host: site.example\n    command: python3 app.py $PORT\n    env: {V: '1'}\n"
+        "    dev: {inherit: [V]}\nenvironments: {preview: {inherit: [V]}}\n"
     )
     port = platform.url.rpartition(":")[2]
     platform.funker.ok("deploy", "--environment", "preview/7", cwd=program.source)

@@ -41,7 +41,7 @@ name: vars
 secrets: {db: {environment: DB}}
 defaults: {secrets: [{source: db, type: env, target: DATABASE_URL}], calls: {record: true}}
 functions:
-  shop: {source: shop, isolation: none, release_command: python3 release.py}
+  shop: {source: shop, isolation: none, release_command: python3 release.py, dev: {inherit: [db]}}
 environments:
   preview: {defaults: {secrets: ['db,type=env,target=DATABASE_URL']}, functions: {shop: {release_command: null}}}
 """  # noqa: E501

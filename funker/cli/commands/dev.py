@@ -16,7 +16,7 @@ from funker.cli.exit_codes import UsageError
 from funker.cli.foreground import group
 from funker.cli.function_options import FunctionOptions
 from funker.cli.projects import reject_environment_as_variable
-from funker.cli.selection import Request, Selection, select_functions
+from funker.cli.selection import Request, Selection
 from funker.cli.session import Session
 
 if TYPE_CHECKING:
@@ -36,7 +36,6 @@ def dev(
     name: run.Name = None,
     http: run.Http = None,
     *,
-    yes: run.Yes = False,
     flags: FunctionOptions,
     file: options.ProjectFile = None,
     environment: options.ProjectEnvironment = None,
@@ -47,10 +46,10 @@ def dev(
     While a file is broken, the last working version keeps serving. Calls and logs are shown live.
     Functions run on this machine, or with --backend swarm as services on the swarm.
 
-    Settings under `dev` in funker.yaml override the others. A release command, worker or schedule
-    that may reach a deployed app's data needs your confirmation, and is skipped without a terminal.
+    Settings under `dev` in funker.yaml override the others. That entry must replace, `drop` or
+    `inherit` each variable and secret of production.
     """
-    from funker.cli.foreground.consent import Consent
+    from funker.cli.foreground.dev_copies import select_copies
     from funker.cli.foreground.dev_server import DevServer
     from funker.cli.foreground.own_data import OwnData
     from funker.cli.foreground.settings import beside_production, with_loopback_allowed
@@ -62,7 +61,6 @@ def dev(
     is_on_swarm = session.is_swarm_selected
     note_once = functools.cache(output.note)
     data = OwnData("dev", session.state_directory)
-    consent = Consent(yes=yes, is_on_swarm=is_on_swarm, is_own=data.is_own)
 
     def read(changed: Collection[Path], warn: Callable[[str], object]) -> list[DesiredFunction]:
         if any(env_file in changed for env_file in flags.env_files):
@@ -75,20 +73,18 @@ def dev(
             file=file,
             environment=environment,
         )
-        selection = select_functions(request, warn=warn, note=note_once)
-        functions = _watchable(consent.with_own_values(selection, warn), warn)
+        selection = select_copies(
+            request, "dev", is_on_swarm=is_on_swarm, may_ask=not changed, warn=warn, note=note_once
+        )
+        functions = _watchable(selection, warn)
         if not is_on_swarm:
             functions = [with_loopback_allowed(function, request.flags) for function in functions]
             return [data.on_this_machine(function, selection) for function in functions]
-        return data.on_a_swarm(
-            functions,
-            request.flags,
-            lambda function: beside_production(function, request.flags, warn) if name else function,
-        )
+        return [
+            beside_production(each, request.flags, warn) if name else each for each in functions
+        ]
 
-    server = DevServer(
-        read, consent, show_log=_print_log_line, ignored=Path(session.state_directory)
-    )
+    server = DevServer(read, show_log=_print_log_line, ignored=Path(session.state_directory))
     address = run.http_address(ctx, http)
     with (
         contextlib.closing(data),

@@ -20,7 +20,7 @@ from funker.cli.foreground.function import Foreground, show_call
 from funker.cli.function_options import FunctionOptions
 from funker.cli.output import Format
 from funker.cli.projects import reject_environment_as_variable
-from funker.cli.selection import Request, select_functions
+from funker.cli.selection import Request
 from funker.cli.session import NO_GATEWAY, HttpAddress
 from funker.cli.views.results import check_status, print_result
 from funker.protocol.errors import CallError
@@ -44,15 +44,6 @@ Http = Annotated[
         envvar="FUNKER_HTTP",
         metavar="[HOST:]PORT",
         help="Serve HTTP on this port, or `off`. Default: 8090, or the next free port.",
-    ),
-]
-Yes = Annotated[
-    bool,
-    typer.Option(
-        "-y",
-        "--yes",
-        help="Run release commands, workers and schedules without asking, even if they may reach "
-        "a deployed app's data.",
     ),
 ]
 
@@ -80,7 +71,6 @@ def run(
     name: Name = None,
     http: Http = None,
     *,
-    yes: Yes = False,
     flags: FunctionOptions,
     file: options.ProjectFile = None,
     environment: options.ProjectEnvironment = None,
@@ -91,7 +81,7 @@ def run(
     if the function fails. The function gets its own controller on this machine. With --backend
     swarm, it runs as a service on the swarm. It gets the same settings as with `funker dev`.
     """
-    from funker.cli.foreground.consent import Consent
+    from funker.cli.foreground.dev_copies import select_copies
     from funker.cli.foreground.own_data import OwnData
     from funker.cli.foreground.settings import (
         beside_production,
@@ -120,8 +110,7 @@ def run(
         environment=environment,
     )
     own_data = OwnData("run", ctx.obj.state_directory)
-    consent = Consent(yes=yes, is_on_swarm=ctx.obj.is_swarm_selected, is_own=own_data.is_own)
-    selection = consent.with_own_values(select_functions(request), output.warn)
+    selection = select_copies(request, "run", is_on_swarm=ctx.obj.is_swarm_selected)
     desired = selection.only()
     if request_body is not None:  # the only call is the user's
         desired = desired._replace(config=without_schedule(desired.config))
@@ -144,14 +133,7 @@ def run(
         else:
             suffix = "" if name else f"-{secrets.token_hex(_RANDOM_SUFFIX_BYTES)}"
             desired = desired._replace(config=config.changed(name=with_suffix(config.name, suffix)))
-            (desired,) = own_data.on_a_swarm(
-                [desired],
-                request.flags,
-                lambda function: beside_production(function, request.flags, output.warn),
-            )
-        if (permitted := consent.permitted(desired, source)) is None:
-            raise UsageError(f"{desired.key} wasn't started", hint="Confirm with --yes.")
-        desired = desired._replace(config=permitted)
+            desired = beside_production(desired, request.flags, output.warn)
         if source and functions.target.private and debugging.has_breakpoint(source):
             desired = debugger.enter_context(debugging.debugged(desired, source, request.flags))
         function = functions.add(desired.name)

@@ -5,9 +5,7 @@ function         deploys, follows and removes one function
 decisions        what each setting means for a temporary function (a table)
 settings         how a temporary function's settings differ from a deployed one's (pure)
 own_data         the volumes of `dev` and `run`
-consent          asks before a release command, worker or schedule gets a deploy's values
-function_values  collects the values that reach a function
-data_access      whether a value may lead to outside data (pure)
+dev_copies       selects the functions, with what their `dev` sections give them of production
 debugging        the user's own paths in tracebacks, and `breakpoint()`
 usage            prints how to reach a function, with the credentials that this takes
 dev_server       the loop of `funker dev`: reads the functions again, and deploys what has changed

@@ -18,23 +18,19 @@ class Decision(enum.Flag):
     ADAPT = enum.auto()
     #: Claims production's traffic or data. Beside it on a swarm, only an option sets it.
     PRODUCTION = enum.auto()
-    #: May lead to a deployed function's data, so `data_access` examines it.
-    DATA_ACCESS = enum.auto()
-    #: Runs code that nobody has called. With access to such data, it needs the user's `consent`.
-    UNATTENDED = enum.auto()
+    #: May hold a resource of production, which `funker.project.copies` decides about.
+    NAMED = enum.auto()
 
 
 _OPTIONS = {
-    Decision.DATA_ACCESS: "env env_file secret config build_arg dockerfile",
-    Decision.DATA_ACCESS | Decision.UNATTENDED: "command build_command",
-    Decision.DATA_ACCESS | Decision.ADAPT | Decision.PRODUCTION: "mount",
-    Decision.DATA_ACCESS | Decision.ADAPT | Decision.SWARM_ONLY: "network",
-    Decision.DATA_ACCESS | Decision.UNATTENDED | Decision.PRODUCTION: "release_command",
-    Decision.UNATTENDED: "worker",
-    Decision.UNATTENDED | Decision.ADAPT | Decision.PRODUCTION: "schedule",
+    Decision.NAMED: "env env_file secret config build_arg build_secret command build_command",
+    Decision.NAMED | Decision.ADAPT: "mount",
+    Decision.NAMED | Decision.ADAPT | Decision.SWARM_ONLY: "network",
+    Decision.NAMED | Decision.PRODUCTION: "release_command",
+    Decision.NAMED | Decision.PRODUCTION | Decision.ADAPT: "http_host",
     Decision.PRODUCTION: "subscribe public public_path http_path",
-    Decision.PRODUCTION | Decision.ADAPT: "http_host http_redirect",
-    Decision.ADAPT: "replicas allow_ip label",
+    Decision.PRODUCTION | Decision.ADAPT: "schedule http_redirect",
+    Decision.ADAPT: "replicas allow_ip label may_call",
     Decision.OFF: "watch replay_check url_check",
     Decision.SWARM_ONLY: """
         constraint limit_cpu limit_memory reserve_cpu reserve_memory generic_resource limit_pids
@@ -46,9 +42,9 @@ _OPTIONS = {
         retries retry_backoff idempotent workflow max_inflight job_rate record
         timeout max_stream max_body schedule_overlap schedule_missed
         isolation slots max_calls max_memory ulimit writable read_only
-        may_call internet rate_limit forward_identity login_proxy allow_origin
+        worker internet rate_limit forward_identity login_proxy allow_origin
         port keep_prefix sticky tool description parameter
-        handler runtime static static_fallback target build_secret pull base registry
+        handler runtime static static_fallback dockerfile target pull base registry
     """,
 }
 DECISIONS = {option: decision for decision, text in _OPTIONS.items() for option in text.split()}

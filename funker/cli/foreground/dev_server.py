@@ -18,7 +18,6 @@ from funker.backends.errors import NameTaken, NoController, SourceChanged, Unsup
 from funker.backends.models import LogLine
 from funker.cli import exit_codes, output
 from funker.cli.deploy_all import HeldBack, in_deploy_order
-from funker.cli.foreground.consent import Consent
 from funker.cli.foreground.function import Foreground, show_call
 from funker.cli.foreground.group import FunctionGroup
 from funker.cli.foreground.settings import free_suffix, on_this_machine, with_suffix
@@ -53,21 +52,16 @@ class _Inputs(NamedTuple):
     source: Source
     #: The contents of the secrets and configs that the project defines, and of the Dockerfile.
     contents: list[bytes]
-    #: The config without what lacks the user's consent. None if the function may not run.
-    permitted: FunctionConfig | None = None
 
 
 class DevServer:
     """Runs functions, and keeps them in step with their files."""
 
-    def __init__(
-        self, read_functions: ReadFunctions, consent: Consent, *, show_log: ShowLog, ignored: Path
-    ) -> None:
+    def __init__(self, read_functions: ReadFunctions, *, show_log: ShowLog, ignored: Path) -> None:
         """Read the functions and their sources. Raises `FunkerError`.
 
         `ignored` is the directory with the functions' data, which may be inside a source.
         """
-        self._consent = consent
         self._ignored = ignored
         self._show_log = show_log
         self._read_functions = read_functions
@@ -181,10 +175,9 @@ class DevServer:
         }
         before = dict(self._attempts)
         due = [
-            (function._replace(config=inputs.permitted), inputs.source)
+            (function, inputs.source)
             for function in functions
             if (inputs := self._new_inputs(function, is_touched=function.name in touched))
-            and inputs.permitted
         ]
         self._track()
         names = {function.name for function in functions}
@@ -192,9 +185,6 @@ class DevServer:
         is_readable = all(isinstance(self._attempts[name], _Inputs) for name in names)
         others = group.others()
         gone = [name for name in group.functions.keys() - names if is_readable or name in others]
-        gone += [
-            name for name in group.functions.keys() & names if _is_refused(self._attempts[name])
-        ]
         group.remove(gone)  # first, because they may hold addresses
         for name in gone:
             self._attempts.pop(name, None)
@@ -231,7 +221,6 @@ class DevServer:
                 output.fail(error)
             self._attempts[function.name] = error.message
             return None
-        inputs = inputs._replace(permitted=self._consent.permitted(function, inputs.source))
         self._attempts[function.name] = inputs
         return None if inputs == last else inputs
 
@@ -244,10 +233,6 @@ class DevServer:
 def _can_run_beside(group: FunctionGroup) -> bool:
     """On a swarm, a copy would get the volumes and secrets of a function in production."""
     return group.target.is_on_this_machine
-
-
-def _is_refused(attempt: _Inputs | str) -> bool:
-    return isinstance(attempt, _Inputs) and attempt.permitted is None
 
 
 def _root_of(function: DesiredFunction) -> Path:

@@ -1,11 +1,10 @@
-"""Gives the functions of `dev` and `run` volumes of their own, which outlast the command."""
+"""Gives the functions of `dev` and `run` local volumes, which outlast the command."""
 
 from __future__ import annotations
 
 import contextlib
 import hashlib
 import os
-from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
 
 from funker.backends.errors import BackendError
@@ -42,31 +41,6 @@ class OwnData:
             config = config.changed(env=config.env | {kept_copies.VARIABLE: str(kept)})
         return function._replace(config=config)
 
-    def on_a_swarm(
-        self,
-        functions: Sequence[DesiredFunction],
-        flags: Collection[str],
-        without_production: Callable[[DesiredFunction], DesiredFunction],
-    ) -> list[DesiredFunction]:
-        """Apply `without_production`, but replace the volumes that the functions write to.
-
-        Mounts stay as they are if they are in `flags`.
-        """
-        mounts = (mount for function in functions for mount in function.config.mounts)
-        written = {mount.source for mount in mounts if mount.is_named and not mount.read_only}
-        written = set() if "mounts" in flags else written
-        result = []
-        for function in functions:
-            own = [self._renamed(each) for each in function.config.mounts if each.source in written]
-            others = [each for each in function.config.mounts if each.source not in written]
-            rest = without_production(_with_mounts(function, others))
-            result.append(_with_mounts(rest, [*rest.config.mounts, *own]))
-        return result
-
-    def is_own(self, mount: Mount) -> bool:
-        """Whether the mount is one of the volumes that this object has given out."""
-        return mount.volume_options.get("device", mount.source) in self._announced
-
     def close(self) -> None:
         """Remove the copies of the apps' files, except for their databases."""
         for kept in self._kept_copies:
@@ -87,11 +61,6 @@ class OwnData:
         self._announce(mount, str(directory))
         return mount.in_directory(str(directory))
 
-    def _renamed(self, mount: Mount) -> Mount:
-        name = f"{mount.source}.{self._command}"
-        self._announce(mount, name)
-        return Mount(source=name, target=mount.target, read_only=mount.read_only)
-
     def _create(self, directory: Path) -> None:
         try:
             self._root.mkdir(parents=True, exist_ok=True, mode=0o700)
@@ -106,7 +75,3 @@ class OwnData:
         if location not in self._announced:
             self._announced.add(location)
             output.note(f"`{self._command}` has its own volume {mount.source}: {location}")
-
-
-def _with_mounts(function: DesiredFunction, mounts: list[Mount]) -> DesiredFunction:
-    return function._replace(config=function.config.changed(mounts=mounts))

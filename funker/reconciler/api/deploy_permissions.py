@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from typing import Any
 
+from funker.protocol.key_permissions import covers
 from funker.spec import FunctionConfig, Secret, SpecError, check_name
 from funker.spec.environments import LABEL as OWN_NAMES
 from funker.spec.environments import PROJECT_LABEL
@@ -49,6 +50,11 @@ def with_operator_settings(
     # A new function may call nothing until an operator allows it.
     current = current or FunctionSettings(name=config.name, may_call=())
     preserved: dict[str, Any] = {field: getattr(current, field) for field in OPERATOR_FIELDS}
+    if OWN_NAMES in config.labels:  # an environment lists its functions, which may only narrow it
+        preserved["may_call"] = tuple(
+            name for name in config.may_call if covers(current.may_call, name)
+        )
+        config = config.changed(may_call=preserved["may_call"])
     explicit = config.model_dump(exclude_defaults=True)
     for field in sorted(explicit.keys() - DEPLOYER_FIELDS):
         if field not in OPERATOR_FIELDS or getattr(config, field) != preserved[field]:
@@ -92,11 +98,26 @@ def with_operator_settings(
         for secret in current.secrets
         if secret.source not in secrets and secret not in config.secrets
     ]
+    if OWN_NAMES in config.labels:
+        _require_named(config, current, operator_secrets)
     return config.changed(
         **preserved,
         labels=labels | config.labels,
         secrets=(*config.secrets, *operator_secrets),
     )
+
+
+def _require_named(
+    copy: FunctionConfig, current: FunctionSettings, operator_secrets: Collection[Secret]
+) -> None:
+    """Raise `SpecError` if an environment would keep a resource that its entry doesn't name."""
+    targets = {secret.target for secret in copy.secrets}
+    fields = ("configs", "mounts", "networks", "http_host")
+    kept = [field for field in fields if getattr(current, field) and not getattr(copy, field)]
+    kept += ["secrets" for secret in operator_secrets if secret.target not in targets]
+    if kept:
+        problem = f"{copy.name} has more than its entry names, and only an operator can remove that"
+        raise SpecError(kept[0], problem, hint="Deploy the environment once without a key.")
 
 
 def last_applied_settings(

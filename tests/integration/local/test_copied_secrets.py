@@ -72,7 +72,7 @@ def test_run_leaves_out_the_same_files(command):
     (source / ".env").write_text("A=b\n")
     assert ".env was left out" in command.run("run", source, "--call", "{}").stderr
     (source / ".dockerignore").write_text("!.env\n")
-    assert command.run("run", source, "--call", "{}", "--yes").code == 0
+    assert command.run("run", source, "--call", "{}").code == 0
 
 
 def test_dev_warns_when_a_secret_appears_and_not_after_each_edit(command):

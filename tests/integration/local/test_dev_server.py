@@ -68,7 +68,7 @@ def test_a_web_app_keeps_its_url_and_stays_private(shop, dev):
 
 
 def test_each_kind_of_settings_file_reloads_the_function(shop, dev):
-    secrets = "secrets: {token: {file: keys/token}}\n"
+    secrets = "secrets: {token: {file: keys/token}}\ndefaults: {dev: {inherit: [GREETING, token]}}"
     settings = {"greet": "env: {GREETING: '${GREETING:-a}'}", "pay": "secrets: [token]"}
     shop({"greet/handler.py": GREET, "pay/handler.py": TOKEN, "keys/token": "first"})
     shop({"funker.yaml": project(**settings) + secrets})
@@ -140,7 +140,7 @@ def test_dev_runs_beside_the_deployed_functions_and_leaves_them_alone(machine, s
     production = f"http://127.0.0.1:{port}/function/greet"
     assert request(production, token=server.token_of("greet-dev"))[0] in (401, 403)
 
-    second = dev("cart", cwd=shop.root)
+    second = dev("cart", "--may-call", "greet", cwd=shop.root)
     assert second.call("cart-dev2") == "cart: deployed"
 
     machine.funker.ok("deploy", "--prune", cwd=shop.root)
@@ -204,7 +204,7 @@ def test_a_port_that_is_in_use_is_an_error_only_if_the_option_names_it(machine, 
 
 
 def test_other_commands_reach_the_temporary_controller(machine, shop, dev):
-    shop({"handler.py": GREET, "funker.yaml": "secrets: ['GREETING,type=env']\n"})
+    shop({"handler.py": GREET, "funker.yaml": "dev: {secrets: ['GREETING,type=env']}\n"})
     machine.funker.ok("--backend", "local", "secret", "create", "GREETING", stdin=b"Hello")
     temporary = {"TMPDIR": str(machine.sources)}
     dev(".", cwd=shop.root, **temporary).wait_for("shop is up")
@@ -215,7 +215,8 @@ def test_other_commands_reach_the_temporary_controller(machine, shop, dev):
 
 
 def test_production_s_settings_and_the_user_s_secrets_work_without_a_controller(machine, shop):
-    shop({"handler.py": TOKEN, "funker.yaml": "secrets: [token]\nlimit_memory: 256m\n"})
+    settings = "secrets: [token]\nlimit_memory: 256m\ndev: {inherit: [token]}\n"
+    shop({"handler.py": TOKEN, "funker.yaml": settings})
     missing = machine.funker("run", shop.root, "--call", "{}")
     assert "hint: Create it: `funker --backend local secret create token FILE`" in missing.stderr
 

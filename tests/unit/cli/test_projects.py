@@ -362,7 +362,12 @@ def test_config_prints_the_resolved_settings_of_an_environment(run_cli, shop):
     assert json.loads(out) == {
         "name": "shop",
         "functions": {
-            "thumb-test": {"source": "functions/thumb", "timeout": "5s", "env": {"A": "1"}}
+            "thumb-test": {
+                "source": "functions/thumb",
+                "timeout": "5s",
+                "env": {"A": "1"},
+                "may_call": ["resize", "thumb", "funker.jobs"],
+            }
         },
     }
 
@@ -487,7 +492,7 @@ def test_an_unset_variable_gets_a_warning_wherever_it_is_used(
 
 ENVIRONMENTS = """\
 environments:
-  test: {suffix: -test}
+  test: {suffix: -test, inherit: [token]}
   same: {defaults: {timeout: 9s}}
 secrets: {token: {file: ./token}}
 defaults: {secrets: [token]}
@@ -514,7 +519,7 @@ def test_rm_removes_an_environment_with_its_contents(run_cli, shop):
 def test_each_branch_has_a_preview_of_its_own(run_cli, shop, monkeypatch):
     edit_project_file(
         "functions:",
-        'environments: {preview: {suffix: "-${BRANCH}"}}\n'
+        'environments: {preview: {suffix: "-${BRANCH}", inherit: [token]}}\n'
         "secrets: {token: {environment: BRANCH}}\ndefaults: {secrets: [token]}\nfunctions:",
     )
 

@@ -13,7 +13,7 @@ from funker.spec.parse.build_options import BuildSecret
 PROJECT = """\
 name: shop
 secrets: {api_key: {environment: PASS}}
-environments: {test: {suffix: -test}}
+environments: {test: {suffix: -test, inherit: ["api_key"]}}
 functions:
   hook: {source: hook, secrets: [api_key]}
   other: {source: hook, secrets: [api_key]}

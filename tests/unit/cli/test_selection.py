@@ -7,7 +7,8 @@ from pathlib import Path
 import pytest
 
 from funker.cli import selection
-from funker.cli.commands import build, deploy, dev, project, run
+from funker.cli.commands import build, deploy, project
+from funker.cli.foreground import dev_copies
 from funker.cli.selection import Request, select_functions
 from funker.protocol.errors import FunkerError
 from funker.spec.settings_table import SETTINGS
@@ -71,7 +72,7 @@ def test_every_command_selects_the_same_function(
     def stop(*arguments, **options):
         raise Selected(select_functions(*arguments, **options).only().config)
 
-    for module in (build, deploy, dev, project, run):
+    for module in (build, deploy, dev_copies, project):
         monkeypatch.setattr(module, "select_functions", stop)
     command_tree.reuse_parser(monkeypatch)
     monkeypatch.chdir(cwd)

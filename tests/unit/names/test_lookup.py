@@ -125,7 +125,8 @@ def test_names_of_a_project_mean_the_functions_of_the_caller_s_environment(
         ("cart", "staging", False),
         ("price", "staging", False),  # though staging has none
         ("price", "", True),
-        ("audit", "staging", True),
+        ("audit", "staging", False),
+        ("mail", "staging", True),  # it is shared
         ("audit", "", True),
         ("bill-staging", "staging", True),
         ("bill", "staging", False),
@@ -140,7 +141,7 @@ def test_events_reach_only_the_environment_where_they_were_published(
         Environment("staging", "-staging", frozenset({"bill"}), frozenset({"bill-staging"})),
         Environment("eu", "-eu", frozenset({"bill"}), frozenset({"bill-eu"})),
     ]
-    environments = Environments([STAGING, *others])
+    environments = Environments([STAGING._replace(shared=frozenset({"mail"})), *others])
     assert environments.receives_events(function, environments.named(environment)) is receives
 
 
@@ -163,6 +164,6 @@ def test_events_stay_in_the_preview_of_their_branch() -> None:
         reached = environments.event_targets(publisher)
         return {name for name in functions if environments.receives_events(name, reached)}
 
-    assert receivers("cart-blue") == {"cart-blue", "pay-test", "audit"}
-    assert receivers("cart-red") == {"cart-red", "pay-test", "audit"}
+    assert receivers("cart-blue") == {"cart-blue", "pay-test"}
+    assert receivers("cart-red") == {"cart-red", "pay-test"}
     assert receivers("cart") == {"cart", "pay", "audit"}

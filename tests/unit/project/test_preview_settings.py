@@ -1,4 +1,4 @@
-"""Which production settings in funker.yaml a preview inherits."""
+"""A preview's names, expiry and defaults."""
 
 from __future__ import annotations
 
@@ -46,32 +46,12 @@ def test_a_preview_scales_to_zero_and_is_isolated_from_production(tmp_path):
     ]
     assert (pay.scale.idle, web.triggers.schedule) == (300, "")
     assert (web.may_call, pay.may_call) == (("api", "pay", "web", "funker.jobs"), ("api",))
-    assert [item.partition(".")[0] for item in project.warnings] == [
-        "pay has production's BANK_URL"
-    ]
     assert read(tmp_path, "staging/42").functions[0].name == "web-staging-42"
 
 
 def test_a_preview_of_a_stop_first_app_has_one_replica(tmp_path):
     text = SHOP.replace("image: web,", "image: web, update_order: stop-first,")
     assert read(tmp_path, "preview/42", text).functions[0].config.scale.max == 1
-
-
-@pytest.mark.parametrize(
-    ("field", "empty"),
-    [
-        ("secrets: [stripe]", ()),
-        ("mounts: ['source=data,target=/data']", ()),
-        ("release_command: ./migrate", ""),
-    ],
-)
-def test_a_preview_gets_no_secret_volume_or_migration_by_itself(tmp_path, field, empty):
-    text = SHOP.replace("image: pay,", f"image: pay, {field},")
-    with pytest.raises(FileError, match=r"funker.yaml:5:.*doesn't get production's"):
-        read(tmp_path, "preview/42", text)
-    name = field.partition(":")[0]
-    without = read(tmp_path, "preview/42", f"{text}  preview: {{defaults: {{{name}: null}}}}")
-    assert getattr(without.functions[2].config, name) == empty
 
 
 @pytest.mark.parametrize("environment", ["preview", "preview/", "preview/ ", "staging/"])

@@ -152,6 +152,7 @@ PREVIEWS = """
 name: site
 functions:
   site: {source: ., isolation: process, env: {BRANCH: "${FUNKER_PREVIEW}"}}
+environments: {preview: {inherit: [BRANCH]}}
 """
 
 

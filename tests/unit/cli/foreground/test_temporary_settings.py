@@ -6,7 +6,7 @@ import pytest
 
 from funker.cli.foreground import settings
 from funker.cli.foreground.decisions import DECISIONS, Decision, fields_with
-from funker.cli.foreground.own_data import OwnData
+from funker.project.copies import RESOURCE_FIELDS
 from funker.project.reader import DesiredFunction
 from funker.spec import FunctionConfig, environments
 from funker.spec.environments import EnvironmentLabel
@@ -92,32 +92,20 @@ def test_a_copy_in_an_environment_never_calls_production(keys, suffix):
     assert (copy.name, environment.suffix, environment.names) == ("a-qa-dev", suffix, ("a", "b"))
 
 
-def test_a_run_on_a_swarm_gets_production_s_data_and_domain_only_from_flags():
+def test_a_run_on_a_swarm_gets_production_s_schedule_and_domain_only_from_flags():
     fields = {"public": True, "http_host": "a.example", "release_command": "migrate", "timeout": 5}
-    fields |= {"mounts": ["type=volume,source=db,target=/db"], "triggers": {"schedule": "@daily"}}
+    fields |= {"triggers": {"schedule": "@daily"}}
     warnings = []
     config = settings.beside_production(function("a", **fields), ["public"], warnings.append).config
     assert config.non_defaults().keys() & fields.keys() == {"public", "timeout"}
-    assert "mounts, release_command, triggers, http_host" in warnings[0]
-
-
-@pytest.mark.parametrize(
-    ("flags", "sources"),
-    [([], [["db.dev"], ["db.dev"]]), (["mounts"], [["db", "models"], ["db"]])],
-)
-def test_on_a_swarm_dev_writes_to_volumes_of_its_own(flags, sources):
-    writer = function("a", mounts=["source=db,target=/db", "source=models,target=/m,ro"])
-    reader = function("b", mounts=["source=db,target=/db,ro"])
-    functions = OwnData("dev", "").on_a_swarm(
-        [writer, reader], flags, lambda each: settings.beside_production(each, flags, str)
-    )
-    assert [[mount.source for mount in each.config.mounts] for each in functions] == sources
+    assert "release_command, triggers, http_host" in warnings[0]
 
 
 def test_each_setting_has_a_decision():
     assert DECISIONS.keys() == SETTINGS.keys()
     swarm_only = [row.field for row in SETTINGS.values() if row.swarm_only_hint]
     assert fields_with(Decision.SWARM_ONLY) == swarm_only
+    assert {*fields_with(Decision.NAMED)} == {*RESOURCE_FIELDS, "env_file"}
 
 
 @pytest.mark.parametrize("options", [case["options"] for case in CASES])

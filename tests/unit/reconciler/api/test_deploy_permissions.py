@@ -42,6 +42,29 @@ def test_a_deployer_sets_and_repeats_what_the_table_allows(
         assert with_operator_settings(config, None, ()) == config.changed(may_call=())
 
 
+@pytest.mark.parametrize(
+    "kept",
+    [
+        {"secrets": ["db"]},
+        {"configs": ["db"]},
+        {"mounts": ["source=data,target=/data"]},
+        {"networks": ["db"]},
+        {"http_host": "shop.example.com"},
+    ],
+)
+def test_an_environment_keeps_nothing_that_its_entry_doesn_t_name(kept: dict[str, object]) -> None:
+    deploy(kept, labels={LABEL: "{}"}, **kept)
+    with pytest.raises(SpecError, match="has more than its entry names"):
+        deploy(kept, labels={LABEL: "{}"})
+
+
+@pytest.mark.parametrize(("allowed", "result"), [("*", ("a", "b")), ("a", ("a",)), ("", ())])
+def test_a_deployer_can_only_narrow_an_environment_s_calls(
+    allowed: str, result: tuple[str, ...]
+) -> None:
+    assert deploy({"may_call": allowed}, labels={LABEL: "{}"}, may_call="a,b").may_call == result
+
+
 def deploy(running: dict[str, object], **fields: object) -> FunctionConfig:
     """Return what a deployer's `fields` make of a running function. Deployers own two secrets."""
     config = FunctionConfig(name="add", image="add:2", **fields)

@@ -1,4 +1,4 @@
-"""`dev` and `run` migrate a deployed app's database only if the user says so."""
+"""`dev` and `run` migrate a deployed app's database only if their entry says so."""
 
 import os
 import pty
@@ -38,30 +38,27 @@ def migrations(shop, database="production"):
     return file.read_text().count("migrated") if file.exists() else 0
 
 
-def test_each_reload_decides_again(machine, shop):
+def test_a_reload_without_the_entry_keeps_the_own_values(machine, shop):
+    configure(shop, own=True)
     with dev_processes(machine.environ, machine.sources) as dev:
         server = dev(cwd=shop)
         server.wait_for("Dashboard")
-        assert "skipping the release command" in server.output
-        assert "shop-mail is up" not in server.output
-        with server.printing("shop-mail is up"):
-            configure(shop, own=True)
-        with server.printing("shop-mail is removed"), server.printing("shop is up again"):
+        with server.printing("the last valid settings stay in effect"):
             configure(shop)
-    assert (migrations(shop), migrations(shop, "own")) == (0, 1)
+        assert "the variable DATABASE" in server.output
+        with server.printing("shop is up again"):
+            (shop / "edited").touch()
+    assert (migrations(shop), migrations(shop, "own")) == (0, 2)
 
 
-@pytest.mark.parametrize(("options", "count"), [((), 0), (("--yes",), 1)])
-def test_without_a_terminal_run_needs_the_option(machine, shop, options, count):
-    with dev_processes(machine.environ, machine.sources, "run") as run:
-        run(*options, cwd=shop).wait_for("shop is up")
-    assert migrations(shop) == count
+@pytest.mark.parametrize("command", ["dev", "run"])
+def test_without_a_terminal_nothing_starts(machine, shop, command):
+    refused = machine.funker(command, cwd=shop)
+    assert (refused.code, migrations(shop)) == (2, 0)
+    assert "  dev:\n    env:\n      DATABASE: <value>\n" in refused.stderr
 
 
-@pytest.mark.parametrize(("answer", "count"), [(b"y\n", 2), (b"\n", 0)])
-def test_an_answer_on_a_terminal_lasts_until_a_value_changes(machine, shop, answer, count):
-    (shop / "Procfile").write_text(PROCFILE.partition("mail")[0])
-    (shop / ".dockerignore").write_text("!.env\n")
+def test_an_answer_on_a_terminal_is_written_into_the_file(machine, shop):
     keyboard, terminal = pty.openpty()
     os.set_blocking(keyboard, False)
     screen = bytearray()
@@ -75,20 +72,13 @@ def test_an_answer_on_a_terminal_lasts_until_a_value_changes(machine, shop, answ
         streams = {"stdin": tty, "stdout": tty, "stderr": tty}
         process = subprocess.Popen([FUNKER, "dev"], cwd=shop, env=machine.environ, **streams)
         try:
-            wait_for("[y/N]")
-            user.write(answer)
+            wait_for("[i]nherit?")
+            user.write(b"o\n")
+            wait_for("Its value")
+            user.write(f"{shop.parent}/own\n".encode())
             wait_for("Dashboard")
-            (shop / "edited").touch()
-            wait_for("is up again")
-            (shop / ".env").write_text("OTHER=postgres://db.example/shop\n")
-            wait_for("[y/N]")
         finally:
             process.send_signal(signal.SIGINT)
             process.wait(WAIT_TIMEOUT_S)
-    assert migrations(shop) == count
-
-
-def test_a_single_call_needs_no_consent_for_a_schedule(machine, shop):
-    options = ("--command=echo hello", "--schedule=@daily", "--schedule-overlap", "--call={}")
-    done = machine.funker.ok("run", *options, cwd=shop)
-    assert (done.stdout, "skipping" in done.stderr) == ("hello\n", False)
+    assert (migrations(shop), migrations(shop, "own")) == (0, 1)
+    assert f"dev:\n  env:\n    DATABASE: {shop.parent}/own\n" in (shop / "funker.yaml").read_text()

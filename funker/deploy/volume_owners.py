@@ -1,0 +1,74 @@
+"""Decides whether a project may mount a volume, from the functions that mount it now. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+
+from funker.backends.errors import NameTaken
+from funker.deploy.ownership import Owner, owner_of
+from funker.project.reader import DesiredFunction, Project
+from funker.spec import FunctionSpec
+from funker.spec.environments import PROJECT_LABEL
+from funker.spec.function import FunctionSettings
+from funker.spec.labels import temporary_owner
+
+
+def require_own_volumes(
+    project: Project, functions: Collection[DesiredFunction], deployed: Mapping[str, FunctionSpec]
+) -> None:
+    """Raise `NameTaken` if a function would get another's volume, or lose its own."""
+    users: dict[str, dict[str, Owner]] = {}
+    for name, spec in deployed.items():
+        for volume in () if temporary_owner(spec.labels) else _volumes(spec):
+            users.setdefault(volume, {})[name] = owner_of(spec.labels)
+    names = {function.name for function in project.functions}
+    for function in functions:
+        claimant = owner_of({**function.config.labels, PROJECT_LABEL: function.project})
+        volumes = _volumes(function.config)
+        for volume in sorted(volumes):
+            owners = users.get(volume, {})
+            others = {name: owner for name, owner in owners.items() if name not in names}
+            is_in_use = len(others) < len(owners) or volume in project.external_volumes
+            _require_free(volume, claimant, others, is_in_use=is_in_use)
+        for volume, owners in users.items():
+            is_renamed = volume not in volumes and volume + project.suffix in volumes
+            is_own = all(owner == claimant for owner in owners.values())
+            if is_renamed and is_own and function.name in owners:
+                raise NameTaken(
+                    f"{function.name} would lose its volume {volume}, which {project.path} gives "
+                    "to production",
+                    hint=f"To keep it, move the mount into the entry of {claimant.environment}. "
+                    f"For an empty volume, run `funker rm {function.name}` first.",
+                )
+
+
+def _require_free(
+    volume: str, claimant: Owner, others: Mapping[str, Owner], *, is_in_use: bool
+) -> None:
+    """`is_in_use` says that the claimant mounts the volume already, or declares it external."""
+    projects = {owner.project for owner in others.values()}
+    for name, owner in others.items():
+        is_same_project = owner.project in ("", claimant.project)
+        if is_same_project and claimant.suffix and not owner.suffix:
+            raise NameTaken(
+                f"the volume {volume} belongs to {name}, which is production's",
+                hint=f"Give {claimant.environment} a volume of another name.",
+            )
+        if is_in_use:
+            continue
+        if is_same_project and owner.suffix and not claimant.suffix:
+            raise NameTaken(
+                f"the volume {volume} belongs to {owner}",
+                hint=f"Choose another name, or remove {name} first.",
+            )
+        if not is_same_project and claimant.project not in projects:
+            raise NameTaken(
+                f"the volume {volume} belongs to {owner}",
+                hint="Choose another name. To share its data, add "
+                f"`volumes: {{{volume}: {{external: true}}}}` to funker.yaml.",
+            )
+
+
+def _volumes(function: FunctionSettings) -> set[str]:
+    mounts = function.mounts
+    return {each.source for each in mounts if each.is_named and ".Service.Name" not in each.source}
