@@ -125,5 +125,7 @@ class Environments:
         order must not send a real email.
         """
         if (function_environment := self._by_function.get(function)) is not None:
-            return function_environment in environments
+            # Without a suffix, the functions of `dev` stand in for production's.
+            stands_in = not (function_environment.suffix or environments)
+            return stands_in or function_environment in environments
         return not environments or any(function in each.shared for each in environments)

@@ -15,11 +15,14 @@ from typing import NamedTuple
 
 from funker.names.environments import Environment
 from funker.protocol.key_permissions import Key, covers, signal_grant
+from funker.spec.labels import temporary_owner
 
 #: Holds an `EnvironmentLabel` as JSON.
 LABEL = "io.funker.environment"
 #: The function's project and environment, such as `shop/staging`.
 PROJECT_LABEL = "io.funker.project"
+#: Marks a function of `dev` or `run`, whose events stay with the command's other functions.
+DEV_LABEL = "io.funker.dev"
 
 
 class EnvironmentLabel(NamedTuple):
@@ -87,7 +90,7 @@ def environments(functions: Mapping[str, Mapping[str, str]]) -> list[Environment
     """Return the environments with a suffix, from the labels of all functions.
 
     A function removed from funker.yaml still counts as a name of the project, because it may still
-    run in production.
+    run in production. The functions of a `dev` or `run` without a suffix are an environment, too.
     """
     groups: dict[tuple[str, str, str], _EnvironmentGroup] = {}
     project_only: list[tuple[str, str, str]] = []
@@ -103,6 +106,9 @@ def environments(functions: Mapping[str, Mapping[str, str]]) -> list[Environment
             group.functions.add(function)
             group.is_preview = group.is_preview or bool(content.branch)
             group.expiry = max(group.expiry, content.expiry)
+        elif DEV_LABEL in labels:
+            group = groups.setdefault((temporary_owner(labels), "dev", ""), _EnvironmentGroup())
+            group.functions.add(function)
         elif project := labels.get(PROJECT_LABEL):
             project_only.append((function, *project.partition("/")[::2]))
     for (owner, name, suffix), group in groups.items():

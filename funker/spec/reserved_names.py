@@ -37,6 +37,7 @@ RESERVED_LABELS = frozenset(
     {
         "io.funker.access",
         "io.funker.canary",
+        "io.funker.dev",
         "io.funker.environment",
         "io.funker.project",
         "io.funker.temporary",

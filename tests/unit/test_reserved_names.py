@@ -20,6 +20,7 @@ def test_the_controller_s_secrets_and_labels_are_the_reserved_ones() -> None:
     assert {
         access.LABEL,
         canary.LABEL,
+        environments.DEV_LABEL,
         environments.LABEL,
         environments.PROJECT_LABEL,
         TEMPORARY_LABEL,

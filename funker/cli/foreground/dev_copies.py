@@ -9,7 +9,8 @@ from typing import Literal
 from funker.cli import output
 from funker.cli.selection import Request, Selection, select_functions, with_complete_entries
 from funker.project import origins
-from funker.project.reader import DevTarget
+from funker.project.reader import DesiredFunction, DevTarget
+from funker.spec.environments import DEV_LABEL
 
 
 def select_copies(
@@ -41,9 +42,14 @@ def select_copies(
         if command == "run" and not is_on_swarm:
             names = None
         target = DevTarget(harmless, f".{command}" if is_on_swarm else "", names)
-        functions = tuple(function.for_dev(target, warn) for function in selection.functions)
+        functions = tuple(_marked(each.for_dev(target, warn)) for each in selection.functions)
         for function in functions:
             output.hide_also(origins.values_to_hide(function.settings, function.name, os.environ))
         return selection._replace(functions=functions)
 
     return with_complete_entries(select, may_ask=may_ask)
+
+
+def _marked(function: DesiredFunction) -> DesiredFunction:
+    config = function.config
+    return function._replace(config=config.changed(labels=config.labels | {DEV_LABEL: "true"}))

@@ -15,6 +15,15 @@ web: python3 -m http.server --bind 127.0.0.1 $PORT
 release: echo migrated >> $DATABASE
 mail: sleep 600
 """
+CART = """
+import funker
+def handle(do=""):
+    if do == "call":
+        return funker.call("mail")
+    if do == "publish":
+        (event,) = funker.call("funker.jobs", do="publish", events=[{"type": "order.made"}])
+        return [*event["jobs"]]
+"""
 
 
 @pytest.fixture
@@ -56,6 +65,19 @@ def test_without_a_terminal_nothing_starts(machine, shop, command):
     refused = machine.funker(command, cwd=shop)
     assert (refused.code, migrations(shop)) == (2, 0)
     assert "  dev:\n    env:\n      DATABASE: <value>\n" in refused.stderr
+
+
+def test_calls_and_events_don_t_reach_deployed_functions(machine):
+    machine.up()
+    subscriber = ("--subscribe", "order.made")
+    machine.funker.ok("deploy", machine.write("def handle(): ...", "mail"), *subscriber)
+    with dev_processes(machine.environ, machine.sources) as dev:
+        server = dev(machine.write(CART, "cart"), *subscriber, cwd=machine.sources)
+        server.wait_for("cart is up")
+        assert "may not call mail" in machine.funker("call", "cart", "do=call").stderr
+        assert machine.funker.ok("call", "cart", "do=publish").json == ["cart"]
+        published = machine.funker.ok("publish", "order.made", "--json").json
+        assert {job["function"] for job in published} == {"cart", "mail"}
 
 
 def test_an_answer_on_a_terminal_is_written_into_the_file(machine, shop):

@@ -52,7 +52,6 @@ def test_dev_keeps_the_rows_of_an_app_without_a_volume(machine, dev, is_in_sourc
     database = source / "notes.db" if is_in_source else "notes.db"
     words = ("--public", "--port", free_port(), "--command", "python3 app.py")
     words += (f"-eDATABASE={database}", "--release-command", "python3 app.py add")
-    words += ("--yes",) if is_in_source else ()  # a deployed app could use that file, too
 
     def add():
         return int(request(f"{server.url_of('notes')}/add")[1])
