@@ -269,3 +269,10 @@ def test_an_environment_doesn_t_lose_a_volume_that_only_it_has_used(run_cli, fak
     write("staging", {"mounts": [VOLUME]})
     code, _, err = run_cli("deploy", "--environment", "staging")
     assert (code, "app-staging would lose its volume data" in err) == (2, True)
+
+
+def test_init_writes_an_entry_with_which_dev_gets_nothing_of_the_deploy(run_cli, fake_backend):
+    assert run_cli("deploy", "app", "-e", "DB=live", "--secret", "live")[0] == 0
+    assert run_cli("init")[0] == 0
+    assert YAML().load(Path("funker.yaml"))["functions"]["app"]["dev"] == {"drop": ["DB", "live"]}
+    assert not has_production_s("dev")
