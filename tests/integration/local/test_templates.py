@@ -144,7 +144,8 @@ def test_from_a_template_to_a_second_deploy(machine, language, layout):
     if template.program == "node":  # only this image has NODE_ENV=production
         for field in ("image", "image_name"):
             assert in_production.pop(field) != in_dev.pop(field)
-    assert in_production == in_dev
+    assert in_dev["may_call"] == ["demo", "funker.jobs"]
+    assert in_production == in_dev | {"may_call": ["*", "funker.jobs"]}
     assert in_dev["timeout"] == 45
     url = re.search(r"^  (http://\S+) +# demo: private", deployed.stderr, re.M)[1]
     assert request(url, template.body, headers=headers)[0] == 401
