@@ -840,7 +840,7 @@ def _unknown_setting_hint(name: str) -> str:
     if name == "build":
         return COMPOSE_HINT
     if name in _NAME_LISTS:
-        return "It belongs into a `dev` section, a preview, or an environment with a `suffix`."
+        return "It belongs in a `dev` section, a preview, or an environment with a `suffix`."
     if name == "timezone":
         return "Put it into the schedule, like `CRON_TZ=Europe/Berlin 0 9 * * *`."
     plain = name.replace("-", "_")
