@@ -10,6 +10,7 @@ from funker.project.copies import COMMAND_FIELDS, VARIABLE, Resource
 from funker.project.merge import ITEM_TYPES
 from funker.project.yaml_document import FileError, Path_
 from funker.spec.parse.build_options import ARGS_FIELD, SECRETS_FIELD
+from funker.util.elision import elide_middle
 
 #: The key of the settings that only `dev` and `run` use. No deploy reads them.
 DEV = "dev"
@@ -86,8 +87,9 @@ def refusal(omissions: Sequence[Omission], entries: str) -> FileError:
     copy = f"the environment {path[1]}" if path[0] == "environments" else "`dev` and `run`"
     listed = dict.fromkeys(omission.description for omission in omissions)
     lines = [f"{file}: the entry for {copy} doesn't name these settings of production:", *listed]
+    lines += ["", "Add this to the file, with values of its own:", *entries.splitlines()]
     return FileError(
-        "\n".join([*lines, "", "Add this to the file, with values of its own:", entries.rstrip()]),
+        "\n".join(map(elide_middle, lines)),
         hint="To go without a setting, list its name in the entry under `drop`. To share it with "
         "production, list it under `inherit`.",
     )

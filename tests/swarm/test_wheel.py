@@ -130,10 +130,10 @@ def bare(wheel: Path, new_environment: Callable[[], Environment]) -> Environment
     return environment
 
 
-@pytest.fixture(scope="module")
-def hello(installed: Environment, module_names: Names) -> str:
+@pytest.fixture
+def hello(installed: Environment, names: Names) -> str:
     """A function that the installed wheel has created, built and deployed."""
-    name = module_names("hello")
+    name = names("hello")
     created = installed("funker", "new", name)
     files = ("handler.py", "funker.yaml", ".dockerignore", ".gitignore")
     assert created.splitlines() == [f"{name}/{file}" for file in files]
