@@ -133,7 +133,7 @@ def test_a_manual_scale_pins_the_replica_count_until_an_unpin_or_a_deploy(
     assert _scaling(platform, name) == (scale, False, 2)
     assert platform.backend.find(name).spec.calls == calls
     details = platform.backend.inspect(name)
-    assert details["scale"] == {"min": 2, "max": 4, "idle": 90.0, "headroom": 0.5}
+    assert details["scale"] == {"min": 2, "max": 4, "idle": 90.0, "headroom": 0.5, "cpu": ""}
     assert (details["calls"]["retries"], details["isolation"]) == (2, "container")
 
     platform.backend.scale(name, 1)
