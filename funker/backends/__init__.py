@@ -54,7 +54,6 @@ def open_fleet(environ: Mapping[str, str]) -> tuple[Fleet, ReconcilerBackend]:
         case "swarm":
             from funker.backends.controller_settings import split_names
             from funker.backends.swarm.backend import Swarm
-            from funker.backends.swarm.control_plane import saved_settings
             from funker.backends.swarm.engine.client import Engine
             from funker.backends.swarm.engine.docker_context import endpoint
             from funker.backends.swarm.fleet import SwarmFleet
@@ -65,9 +64,7 @@ def open_fleet(environ: Mapping[str, str]) -> tuple[Fleet, ReconcilerBackend]:
             traefiks = split_names(environ.get("FUNKER_TRAEFIK", ""))
             key_file = environ.get("FUNKER_ROUTER_KEY_FILE") or ROUTER_FILE
             fleet = SwarmFleet(Engine(engine_endpoint), traefiks, lambda: router_keys(key_file))
-            engine = Engine(engine_endpoint)
-            saved_settings.require_prepared(engine)  # `docker stack deploy` migrates nothing
-            return fleet, Swarm(engine)
+            return fleet, Swarm(Engine(engine_endpoint))
         case "local":
             from funker.backends.local.backend import Local
             from funker.backends.local.fleet import LocalFleet

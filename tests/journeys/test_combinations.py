@@ -5,6 +5,7 @@ Each row is a function, deployed with `funker deploy`. One controller serves all
 
 from __future__ import annotations
 
+import functools
 import json
 import threading
 from collections.abc import Callable
@@ -13,6 +14,7 @@ from typing import Any
 import pytest
 
 import funker
+from funker.deploy.keys import create_key
 from tests.journeys.conftest import LocalPlatform as Platform
 from tests.waiting import WAIT_TIMEOUT_S
 
@@ -124,8 +126,16 @@ def by_command(platform: Platform, name: str, arguments: dict[str, Any]):
     return done.stdout
 
 
+@functools.cache
+def token_of(platform: Platform) -> str:
+    """Only a caller with a token gets the text of an error."""
+    return create_key(platform.backend, "combinations", call=["*"], serve=[]).token
+
+
 def by_http(platform: Platform, name: str, arguments: dict[str, Any]):
-    status, text = platform.request(f"/function/{name}", json.dumps(arguments), "application/json")
+    status, text = platform.request(
+        f"/function/{name}", json.dumps(arguments), "application/json", token=token_of(platform)
+    )
     if status != 200:
         raise funker.FunctionError(text)
     return text

@@ -94,16 +94,16 @@ def test_the_history_names_which_right_a_key_lacks(running_machine, tmp_path: Pa
     running_machine.deploy(ADD, "mail")
     for name in ("add", "mail"):
         running_machine.call(name, x=1, y=2)
-    file = tmp_path / "shop.key"
-    file.write_text(create_key(running_machine.backend, "shop", call=["add"], serve=[]).file)
+    file = tmp_path / "till.key"
+    file.write_text(create_key(running_machine.backend, "till", call=["add"], serve=[]).file)
     variables = {
         "FUNKER_KEY_FILE": str(file),
         "FUNKER_ROUTER": running_machine.state.router_endpoint,
     }
     running_machine.funker.ok("call", "add", "x=1", "y=2", env=variables)
     listed = running_machine.funker("calls", "-o", "json", env=variables)
-    assert [(record["function"], record["caller"]) for record in listed.json] == [("add", "shop")]
-    assert "the key shop may not call funker.jobs" in listed.stderr
+    assert [(record["function"], record["caller"]) for record in listed.json] == [("add", "till")]
+    assert "the key till may not call funker.jobs" in listed.stderr
     counted = running_machine.funker("calls", "add", "--by-minute", env=variables)
     assert (counted.code, counted.stderr) == (0, "")
 

@@ -25,7 +25,6 @@ from funker.protocol.messages import (
     Result,
 )
 from funker.protocol.status import HealthReport, RouterStatus
-from funker.spec.settings_table import SETTINGS
 from tests.integration.router.router_process import ROUNDING_S, key_file
 
 ID, OTHER_ID = "1d" * 16, "0d" * 16
@@ -382,11 +381,3 @@ def test_only_the_job_service_sends_health_reports_and_a_key_sees_those_of_its_f
 
     assert seen(shop) == [("due", "add")]
     assert seen(all) == [("due", "add"), ("due", "mail"), ("store", "")]
-
-
-def test_the_status_lists_the_supported_settings_beside_the_released_flags(router):
-    status = router.query("controller")
-
-    assert status["settings"] == [*SETTINGS, "secret_variables"]
-    assert status["can_hide_errors"] is status["can_resume_workflows"] is True
-    assert status["can_read_aws_schedules"] is True

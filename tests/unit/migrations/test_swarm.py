@@ -14,6 +14,7 @@ from funker.backends.labelled_store import VERSION_LABEL
 from funker.backends.swarm import function_secrets
 from funker.backends.swarm.backend import Swarm
 from funker.backends.swarm.control_plane import saved_settings, stack
+from funker.backends.swarm.fleet import SwarmFleet
 from funker.backends.swarm.services import components
 from funker.backends.swarm.services.network import STACK_LABEL
 from funker.backends.swarm.services.service_settings import SwarmContext
@@ -136,8 +137,12 @@ def test_a_migration_that_is_killed_after_any_write_ends_the_same_when_it_is_rep
 
 
 def test_a_new_reconciler_refuses_data_that_no_migration_has_prepared(swarm):
-    with pytest.raises(OtherFormat, match="from a release before"):
-        saved_settings.require_prepared(swarm.engine)
+    with (
+        contextlib.closing(SwarmFleet(swarm.engine)) as fleet,
+        fleet._meter._context,  # a reconciler keeps it until its process exits
+        pytest.raises(OtherFormat, match="from a release before"),
+    ):
+        fleet.observe()
     SwarmMigration(swarm.engine).prepare()
     saved_settings.require_prepared(swarm.engine)
 
