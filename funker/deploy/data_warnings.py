@@ -7,8 +7,8 @@ from collections.abc import Iterable
 from funker.backends.interfaces.connections import Connector
 from funker.backends.propagation import router_status
 from funker.protocol.errors import FunkerError
+from funker.spec.environments import temporary_owner
 from funker.spec.function import FunctionSettings
-from funker.spec.labels import temporary_owner
 
 
 def database_warnings(backend: Connector, functions: Iterable[FunctionSettings]) -> dict[str, str]:

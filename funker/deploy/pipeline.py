@@ -18,7 +18,8 @@ from funker.images.source.handler_arguments import signature_of
 from funker.images.source.reader import Source
 from funker.progress_log import report_progress, report_warning
 from funker.spec import FunctionConfig, FunctionSpec, startup_hints
-from funker.spec.labels import UNPUSHED_LABEL, temporary_owner
+from funker.spec.environments import temporary_owner
+from funker.spec.labels import UNPUSHED_LABEL
 from funker.spec.parse.build_options import DOCKERFILE_FIELDS, BuildOptions, parse_build_secret
 from funker.spec.settings_table import SETTINGS
 from funker.spec.web_defaults import with_server_defaults

@@ -8,9 +8,8 @@ from funker.backends.errors import NameTaken
 from funker.deploy.ownership import Owner, owner_of
 from funker.project.reader import DesiredFunction, Project
 from funker.spec import FunctionSpec
-from funker.spec.environments import PROJECT_LABEL
+from funker.spec.environments import PROJECT_LABEL, temporary_owner
 from funker.spec.function import FunctionSettings
-from funker.spec.labels import temporary_owner
 
 
 def require_own_volumes(

@@ -30,9 +30,8 @@ from funker.project.yaml_document import Document, FileError
 from funker.protocol.errors import FunkerError
 from funker.spec import FunctionSpec
 from funker.spec.canary import LABEL
-from funker.spec.environments import PROJECT_LABEL
+from funker.spec.environments import PROJECT_LABEL, temporary_owner
 from funker.spec.export import export_settings
-from funker.spec.labels import temporary_owner
 from funker.spec.parse.masking import hidden_values
 from funker.spec.parse.text_files import MAX_SETTINGS_BYTES, read_text
 from funker.spec.parse.values import SpecError, similar_name

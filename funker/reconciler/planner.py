@@ -51,8 +51,7 @@ from funker.spec.access import LABEL as RESTRICTED_ACCESS
 from funker.spec.access import Access, AccessState, options_of
 from funker.spec.canary import LABEL as CANARY_LABEL
 from funker.spec.canary import is_canary, weight_of
-from funker.spec.environments import environments, with_environment_names
-from funker.spec.labels import temporary_owner
+from funker.spec.environments import environments, temporary_owner, with_environment_names
 from funker.spec.rollout import RolloutRecord
 from funker.spec.versions import version_number_of
 

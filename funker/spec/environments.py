@@ -15,12 +15,13 @@ from typing import NamedTuple
 
 from funker.names.environments import Environment
 from funker.protocol.key_permissions import Key, covers, signal_grant
-from funker.spec.labels import temporary_owner
 
 #: Holds an `EnvironmentLabel` as JSON.
 LABEL = "io.funker.environment"
 #: The function's project and environment, such as `shop/staging`.
 PROJECT_LABEL = "io.funker.project"
+#: Holds the id of the command, such as `funker dev`, that runs a temporary function.
+TEMPORARY_LABEL = "io.funker.temporary"
 #: Marks a function of `dev` or `run`, whose events stay with the command's other functions.
 DEV_LABEL = "io.funker.dev"
 
@@ -172,6 +173,12 @@ def _patterns(patterns: Sequence[str], environment: Environment) -> tuple[str, .
                 granted.append(translated)
     unchanged = [pattern for pattern in patterns if pattern not in replaced]
     return (*unchanged, *(grant for grant in granted if not covers(unchanged, grant)))
+
+
+def temporary_owner(labels: Mapping[str, str]) -> str:
+    """Return the id of the command that runs a temporary function, or "" for any other function."""
+    owner = labels.get(TEMPORARY_LABEL, "")
+    return owner if owner.isalnum() else ""
 
 
 def is_preview(labels: Mapping[str, str]) -> bool:

@@ -33,8 +33,6 @@ from funker.spec.policies.triggers import Triggers
 from funker.spec.route import NO_ORIGIN
 from funker.spec.settings_table import SETTINGS
 
-#: Holds the id of the command, such as `funker dev`, that runs a temporary function.
-TEMPORARY_LABEL = "io.funker.temporary"
 #: Marks a version whose image stayed on one node, because the push to the registry failed.
 UNPUSHED_LABEL = "io.funker.unpushed"
 #: The URL of a web app, which its replicas get as a variable. Not part of its version.
@@ -110,12 +108,6 @@ class Policies:
 def has_function_label(labels: Mapping[str, str]) -> bool:
     """Whether `funker.function` is set to any value but false, 0 and no."""
     return labels.get(FUNCTION_LABEL, "false").lower() not in ("false", "0", "no")
-
-
-def temporary_owner(labels: Mapping[str, str]) -> str:
-    """Return the id of the command that runs a temporary function, or "" for any other function."""
-    owner = labels.get(TEMPORARY_LABEL, "")
-    return owner if owner.isalnum() else ""
 
 
 def is_internal_label(label: str) -> bool:

@@ -9,7 +9,7 @@ from funker.backends.local.state import StateDirectory
 from funker.backends.swarm.control_plane import secrets
 from funker.backends.swarm.services.service_spec import CLIENT_SECRET
 from funker.spec import access, canary, environments, reserved_names
-from funker.spec.labels import TEMPORARY_LABEL
+from funker.spec.environments import TEMPORARY_LABEL
 from funker.telemetry.latency_regression import QUEUE_KEY, CallTotals
 from funker.telemetry.rollups import Rollup
 

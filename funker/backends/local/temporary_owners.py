@@ -11,7 +11,7 @@ import fcntl
 from collections.abc import Iterator
 
 from funker.backends.local.state import StateDirectory
-from funker.spec.labels import temporary_owner
+from funker.spec.environments import temporary_owner
 
 
 @contextlib.contextmanager

@@ -133,7 +133,7 @@ class Foreground:
             raise FunctionNotFound(f"{name} was removed")
 
     def _owns(self, spec: FunctionSpec) -> bool:
-        from funker.spec.labels import temporary_owner
+        from funker.spec.environments import temporary_owner
 
         return temporary_owner(spec.labels) == self._target.owner
 

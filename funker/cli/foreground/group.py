@@ -24,7 +24,7 @@ class FunctionGroup:
 
     def others(self) -> dict[str, FunctionSpec]:
         """Return the deployed functions that aren't this command's."""
-        from funker.spec.labels import temporary_owner
+        from funker.spec.environments import temporary_owner
 
         return {
             name: spec

@@ -8,8 +8,8 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from funker.cli.foreground.decisions import Decision, fields_with
 from funker.project.reader import DesiredFunction
 from funker.spec import FunctionConfig, FunctionSpec, Network, environments, previews
-from funker.spec.environments import EnvironmentLabel
-from funker.spec.labels import TEMPORARY_LABEL, is_internal_label
+from funker.spec.environments import TEMPORARY_LABEL, EnvironmentLabel
+from funker.spec.labels import is_internal_label
 
 #: The environment of functions that run beside deployed ones, and the suffix of their names.
 _ENVIRONMENT = "dev"

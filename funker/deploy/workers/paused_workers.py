@@ -14,7 +14,7 @@ from funker.backends.operations.held import held_records
 from funker.deploy.ownership import owner_of
 from funker.deploy.workers.procfile_workers import other_workers
 from funker.spec import FunctionSpec
-from funker.spec.labels import temporary_owner
+from funker.spec.environments import temporary_owner
 
 
 def workers_of(backend: DeployBackend, app: FunctionSpec, declared: Collection[str]) -> list[str]:
