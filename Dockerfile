@@ -3,9 +3,9 @@
 #
 #     docker build -t funker .
 #
-# --build-arg BASE=IMAGE selects another base image, which needs pip and Python 3.11 or later.
+# --build-arg BASE=IMAGE selects another base image, which needs pip and Python 3.15 or later.
 # --build-arg COMMIT=$(git rev-parse HEAD) sets the commit that `funker --version` shows.
-ARG BASE=python:3.12-slim
+ARG BASE=python:3.15-slim
 FROM ${BASE}
 USER root
 # Debian's Python installs packages only with PIP_BREAK_SYSTEM_PACKAGES.

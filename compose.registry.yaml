@@ -70,7 +70,7 @@ services:
   # The registry proxy: forwards connections from each node to the registry. It can't use the
   # controller's image, because nodes pull that image through this proxy.
   registry-door:
-    image: ${FUNKER_BASE:-python:3.12-slim}
+    image: ${FUNKER_BASE:-python:3.15-slim}
     init: true
     read_only: true
     cap_drop: [ALL]

@@ -88,7 +88,8 @@ def _tar_s(lab: Any, files: Path, volume: str) -> float:
     address = lab.api.inspect_node("node3")["Status"]["Addr"]
     extract = ["sh", "-c", 'tar -xBC "$0" && sync -f "$0"', lab.directory("node3", volume)]
     receive = [LAB, "exec", "3", sys.executable, "-c", _RECEIVE, *extract]
-    send = [LAB, "exec", "2", sys.executable, "-c", _SEND, address, "tar", "-cC", files, "."]
+    pack = ["tar", "-cC", str(files), "."]
+    send = [str(LAB), "exec", "2", sys.executable, "-c", _SEND, address, *pack]
     with subprocess.Popen(receive, env=environ, stdout=subprocess.PIPE) as receiver:
         assert receiver.stdout is not None
         receiver.stdout.readline()

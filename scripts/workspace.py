@@ -11,19 +11,20 @@ import itertools
 import json
 import os
 import shlex
+import shutil
 import signal
 import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
-from importlib.util import find_spec
 from pathlib import Path
 from types import FrameType
 
 from private_engine import engine as private_engine
 from private_engine import ownership, permission, surroundings
 from private_engine.commands import run, say, works
+from private_engine.debian import PYTHON
 from private_engine.errors import LabError
 from private_engine.state import Lab
 
@@ -41,12 +42,10 @@ CERTIFICATE_VARIABLES = ("NODE_EXTRA_CA_CERTS", "REQUESTS_CA_BUNDLE", "SSL_CERT_
 #: Holds the fingerprint of the virtualenv's inputs. `prepare` makes a new virtualenv if the
 #: fingerprint changes.
 STAMP = VENV / "made-from"
-OLDEST_PYTHON = (3, 11)
-DEBIANS_PYTHON = "/usr/bin/python3"
 #: Names the interpreter for the virtualenv, to test another version of Python.
 PYTHON_VARIABLE = "FUNKER_VENV_PYTHON"
 #: Installs the packages ten times as fast as pip.
-UV = "uv==0.13.15"
+UV = "uv==0.14.1"
 #: Seconds for a child to clean up between SIGINT and SIGKILL.
 CLEANUP_TIMEOUT_S = 90
 
@@ -57,10 +56,8 @@ def prepare() -> None:
     Raises LabError if the creation fails, and NotPossible if a package is missing and we aren't
     root.
     """
-    if sys.version_info < OLDEST_PYTHON:
-        raise LabError(
-            f"python3 is {sys.version.split()[0]}, and 3.11 is the oldest supported version"
-        )
+    if sys.version_info < (3, 11):  # noqa: UP036 - this is the machine's Python, and lacks tomllib
+        raise LabError(f"python3 is {sys.version.split()[0]}, and the scripts need 3.11 or later")
     VENV.mkdir(parents=True, exist_ok=True)
     lock = os.open(VENV, os.O_RDONLY)  # `venv --clear` removes all files in the directory
     try:
@@ -71,25 +68,26 @@ def prepare() -> None:
         if usable and STAMP.read_text() == fingerprint:
             return
         STAMP.unlink(missing_ok=True)
-        if not find_spec("ensurepip"):  # Debian ships ensurepip in python3-venv
-            permission.install(["python3-venv"])
+        python = _find_python()
+        if not works(python, "-c", "import ensurepip"):  # Debian has a separate package for it
+            permission.install([f"python{PYTHON}-venv"])
         say(f"making the virtualenv {VENV.name} (once)")
-        run(
-            os.environ.get(PYTHON_VARIABLE) or _fastest_python(), "-m", "venv", "--clear", str(VENV)
-        )
+        run(python, "-m", "venv", "--clear", str(VENV))
         _install()
         STAMP.write_text(fingerprint)
     finally:
         os.close(lock)
 
 
-def _fastest_python() -> str:
-    """Return Debian's Python if it is recent enough, or else this one.
-
-    Debian's is optimised. One from pyenv usually isn't, and takes a quarter more time.
-    """
-    is_suitable = f"import ensurepip, sys; sys.exit(sys.version_info < {OLDEST_PYTHON})"
-    return DEBIANS_PYTHON if works(DEBIANS_PYTHON, "-c", is_suitable) else sys.executable
+def _find_python() -> str:
+    """Return the interpreter for the virtualenv. Raises LabError if the machine has none."""
+    name = os.environ.get(PYTHON_VARIABLE) or f"python{PYTHON}"
+    if python := shutil.which(name):
+        return python
+    raise LabError(
+        f"Funker needs Python {PYTHON}, and {name} isn't on the PATH",
+        hint=f"install it, for example with `uv python install {PYTHON}`",
+    )
 
 
 def environment(extra: Mapping[str, str] | None = None) -> dict[str, str]:
@@ -309,7 +307,7 @@ def _fingerprint() -> str:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())
     # Leave out the settings of linters and tests, which are in the same file.
     inputs = {name: project.get(name) for name in ("build-system", "project")}
-    inputs["python"] = os.environ.get(PYTHON_VARIABLE, "")
+    inputs["python"] = os.environ.get(PYTHON_VARIABLE, PYTHON)
     inputs["hatch"] = project["tool"]["hatch"]
     digest = hashlib.sha256(json.dumps(inputs, sort_keys=True).encode())
     digest.update((ROOT / "constraints.txt").read_bytes())
@@ -322,8 +320,7 @@ def lowest_versions(pyproject: str, constraints: str) -> list[str]:
 
     project = tomllib.loads(pyproject)["project"]
     extras = project["optional-dependencies"]
-    # A pin would lose a requirement's marker, which leaves the tool out where it has no wheel.
-    tools = {tool.partition(">=")[0] for tool in extras.pop("dev") if ";" not in tool}
+    tools = {tool.partition(">=")[0] for tool in extras.pop("dev")}
     requirements = itertools.chain(project["dependencies"], *extras.values())
     return [
         *(requirement.partition(",")[0].replace(">=", "==") for requirement in requirements),

@@ -6,12 +6,9 @@ The release job `in-process` runs more cases, and so does `FUNKER_TESTS=release 
 from __future__ import annotations
 
 import os
-from typing import TypeVar
-
-T = TypeVar("T")
 
 
-def by_tier(usual: T, *, release: T) -> T:
+def by_tier[T](usual: T, *, release: T) -> T:
     """Return the value for the tier that is running."""
     return release if os.environ.get("FUNKER_TESTS") == "release" else usual
 

@@ -6,9 +6,6 @@ import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import Future
-from typing import TypeVar
-
-T = TypeVar("T")
 
 #: Seconds until the test fails. Nothing takes nearly as long, even on a busy machine.
 WAIT_TIMEOUT_S = 90.0
@@ -16,7 +13,7 @@ WAIT_TIMEOUT_S = 90.0
 SHORT_TIMEOUT_S = 30.0
 
 
-def until(condition: Callable[[], T], what: object = "", *, within: float = WAIT_TIMEOUT_S) -> T:
+def until[T](condition: Callable[[], T], what: object = "", *, within: float = WAIT_TIMEOUT_S) -> T:
     """Return the first true value of the condition. `what` is for the failure's message.
 
     The pauses grow, because a condition that takes long often runs a command. Keep `within`
@@ -30,7 +27,7 @@ def until(condition: Callable[[], T], what: object = "", *, within: float = WAIT
     return value
 
 
-def result_of(call: Callable[[], T], *, within: float = WAIT_TIMEOUT_S) -> T:
+def result_of[T](call: Callable[[], T], *, within: float = WAIT_TIMEOUT_S) -> T:
     """Return the result of a blocking call, or raise its exception.
 
     Keep `within` below any time limit of the product that would end the call in the same way.

@@ -19,7 +19,7 @@ functions:
     # build_command: npm run build      # a shell line; runs after the dependencies are installed
     # static: dist                # serve this directory of the source, instead of running code
     # static_fallback: index.html # for a single-page app: the file for unknown pages
-    base: python:3.12-slim        # the base image
+    base: python:3.15-slim        # the base image
     pull: false                   # true: each deploy pulls the base images, and builds on newer ones
 
     # For a source with a Dockerfile: docs/reference/builds.md.

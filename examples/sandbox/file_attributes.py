@@ -66,7 +66,7 @@ def serve(child: socket.socket, directory: Path) -> bool:
         error = 0
     except OSError as failure:
         error = failure.errno or errno.EINVAL
-    except (ValueError, TypeError, LookupError, OverflowError, RecursionError):
+    except ValueError, TypeError, LookupError, OverflowError, RecursionError:
         error = errno.EINVAL
     finally:
         for file in files:

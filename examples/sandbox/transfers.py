@@ -119,7 +119,7 @@ def _file(request: funker.Request, session: sessions.Session, name: str) -> funk
             return _text(f"Deleted {name}.", 200)
         if request.method in ("GET", "HEAD"):
             return funker.Response(session.open_file(name), headers=_download_headers(name))
-    except (FileNotFoundError, IsADirectoryError, NotADirectoryError):
+    except FileNotFoundError, IsADirectoryError, NotADirectoryError:
         return _text(f"The session has no file {name}.", 404)
     return _text("Upload a file with PUT.", 405, allow="GET, HEAD, PUT, DELETE")
 

@@ -63,7 +63,7 @@ def scan(top: Path) -> Listing:
                         raise QuotaExceeded(f"A path may have {limits.PATH_BYTES} bytes.")
                     if len(listing) > limits.ENTRIES:
                         check_quota(listing.values())
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             continue  # running code has removed or replaced the directory
         except PermissionError:
             raise QuotaExceeded("Every directory must be readable.") from None

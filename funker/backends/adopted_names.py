@@ -34,5 +34,5 @@ def refuse_adopted(backend: FunctionReader, names: Iterable[str]) -> None:
             backend.find(name)
         except NotAFunction:
             raise
-        except (FunctionNotFound, AmbiguousFunction):
+        except FunctionNotFound, AmbiguousFunction:
             continue

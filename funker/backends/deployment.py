@@ -14,7 +14,7 @@ import re
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Protocol, TypeVar
+from typing import TYPE_CHECKING, Protocol
 
 from funker.backends.errors import (
     BackendError,
@@ -50,7 +50,6 @@ from funker.util.interrupt_guard import interrupt_guard
 if TYPE_CHECKING:
     from funker.backends.url_check import UrlCheck
 
-S = TypeVar("S", bound=FunctionSettings)
 
 #: Matches output that suggests a conflict with the old version over a lock, a file or a port.
 _mentions_conflict = re.compile(
@@ -345,7 +344,7 @@ def needs_release_command(spec: FunctionSpec, old: FunctionSpec | None) -> bool:
     return arguments != old.release_command_arguments or image_identity(spec) != image_identity(old)
 
 
-def with_replicas(spec: S, current_replicas: int | None) -> S:
+def with_replicas[S: FunctionSettings](spec: S, current_replicas: int | None) -> S:
     """Return the spec with the replica count to deploy.
 
     An autoscaled function keeps `current_replicas`, clamped to its limits, but gets at least one

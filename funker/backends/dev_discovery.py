@@ -77,8 +77,8 @@ def may_have_swarm(environ: Mapping[str, str]) -> bool:
             sock.connect(address.removeprefix("unix://"))
         with contextlib.closing(Engine(current)) as engine:
             engine.require_manager()
-    except (FileNotFoundError, ConnectionRefusedError, NotASwarm):
+    except FileNotFoundError, ConnectionRefusedError, NotASwarm:
         return False
-    except (OSError, BackendError):  # such as a missing permission, or a locked swarm
+    except OSError, BackendError:  # such as a missing permission, or a locked swarm
         return True
     return True

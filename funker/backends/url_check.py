@@ -331,5 +331,5 @@ def was_turned_off(spec: FunctionSpec) -> bool:
     """Whether the function's last deploy had `--no-url-check`."""
     try:
         return json.loads(spec.labels[LAST_APPLIED_LABEL])["url_check"] is False
-    except (KeyError, ValueError, TypeError):
+    except KeyError, ValueError, TypeError:
         return False

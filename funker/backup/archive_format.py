@@ -10,7 +10,7 @@ import json
 import re
 import tarfile
 from datetime import datetime
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from pydantic import BaseModel, ValidationError
 
@@ -26,8 +26,6 @@ SUMMARY = "summary.json"
 
 #: Matches the members that may be symbolic links: the files of local functions.
 _may_be_link = re.compile(r"state/code/[^/]+/").match
-
-Model = TypeVar("Model", bound=BaseModel)
 
 
 class Manifest(BaseModel, frozen=True):
@@ -66,7 +64,7 @@ def parse_manifest(text: bytes) -> Manifest:
         release = str(fields["funker"])
         # A later release may also have changed the job store's schema, or what it stores.
         is_later = fields["format"] > FORMAT or _numbers(release) > _numbers(__version__)
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         raise BadArchive(f"its {MANIFEST} is invalid") from None
     if is_later:
         raise IncompatibleArchive(
@@ -77,7 +75,7 @@ def parse_manifest(text: bytes) -> Manifest:
     return parse(Manifest, MANIFEST, text)
 
 
-def parse(model: type[Model], name: str, text: bytes) -> Model:
+def parse[Model: BaseModel](model: type[Model], name: str, text: bytes) -> Model:
     """Parse the JSON member `name`. Raises `BadArchive`, which never quotes the content."""
     try:
         return model.model_validate_json(text)

@@ -136,5 +136,5 @@ def _content(tar: tarfile.TarFile, header: tarfile.TarInfo) -> Iterator[bytes]:
 def _format_errors() -> Iterator[None]:
     try:
         yield
-    except (tarfile.TarError, gzip.BadGzipFile, zlib.error, EOFError):
+    except tarfile.TarError, gzip.BadGzipFile, zlib.error, EOFError:
         raise BadArchive("its content isn't a complete tar.gz file") from None

@@ -29,7 +29,7 @@ def decode(stored: bytes) -> str:
         fields = json.loads(stored)
         if fields["format"] == _FORMAT:
             return str(fields["public_key"])
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         pass
     raise BadKey(
         "the stored backup key is invalid, or from a later release",

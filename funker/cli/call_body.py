@@ -101,7 +101,7 @@ def sniff_content_type(body: bytes) -> str:
         return BYTES
     try:
         arguments.parse_json(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return TEXT
     return JSON
 
@@ -192,7 +192,7 @@ def _text_of(name: str, text: str) -> str:
 def _pretty(text: str) -> str:
     try:
         return as_json(json.loads(text))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return text
 
 

@@ -12,7 +12,7 @@ from funker.admin import dashboard_api, jobs_admin_api
 from funker.cli import output, router_address
 from funker.cli.exit_codes import UsageError
 from funker.cli.output import age, milliseconds
-from funker.cli.session import BackendName, Session
+from funker.cli.session import Session
 from funker.cli.views.call_tree import calls_in_tree
 from funker.client.builtin_request import BuiltinRequest
 from funker.names.lookup import FunctionNames
@@ -37,13 +37,10 @@ _JOB_SERVICE_TIMEOUT_S = 5.0
 
 def address_for_key(session: Session, router: str | None) -> str:
     """Return the router to read with the user's key file, or "" to read as an operator."""
-    from funker.backends.local import paths
-
     address = router_address.address(router)
     if address or not session.environ.get("FUNKER_KEY_FILE"):
         return address
-    is_local = session.backend_name() is BackendName.LOCAL
-    return paths.router_endpoint(session.state_directory) if is_local else ""
+    return session.local_router_address()
 
 
 @contextlib.contextmanager

@@ -184,8 +184,8 @@ def parser(name: str = "", *, only_summaries: bool = False) -> typer.Typer:
 
 def _import_command(name: str) -> Callable[..., None] | typer.Typer:
     module, _, attribute = COMMANDS[name].partition(":")
-    command: Callable[..., None] | typer.Typer
-    command = getattr(importlib.import_module(f"funker.cli.commands.{module}"), attribute)
+    imported = importlib.import_module(f"funker.cli.commands.{module}")
+    command: Callable[..., None] | typer.Typer = getattr(imported, attribute)
     return command
 
 

@@ -75,7 +75,7 @@ def _editable(yaml: Any, omissions: Sequence[Omission]) -> Any:
         if any(isinstance(token, AliasToken) for token in yaml.scan(text)):
             return None  # the entry may be shared with production
         content = yaml.load(text)
-    except (OSError, YAMLError, ValueError):  # such as a text that only looks like a date
+    except OSError, YAMLError, ValueError:  # such as a text that only looks like a date
         return None
     if Document(file, text=_dump(yaml, content)).content != Document(file, text=text).content:
         return None
@@ -101,5 +101,5 @@ def _is_background_job() -> bool:
     """Whether reading from the terminal would suspend the command, as after `funker dev &`."""
     try:
         return os.tcgetpgrp(sys.stdin.fileno()) != os.getpgrp()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False

@@ -60,7 +60,7 @@ def run(argv: Sequence[str]) -> int:
         for warning in overridden_values(given):
             output.warn(warning)
         result = command(list(argv) or ["--help"], prog_name="funker", standalone_mode=False)
-    except (KeyboardInterrupt, typer.Abort):
+    except KeyboardInterrupt, typer.Abort:
         return exit_codes.INTERRUPTED
     except output.ReaderGone:  # as in `funker logs -f | head -1`
         return exit_codes.OK

@@ -248,7 +248,7 @@ def parse_since(text: str, *, now: float) -> float:
         pass
     try:
         return datetime.fromisoformat(text).astimezone(UTC).timestamp()
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise UsageError(
             f"--since: {text!r} isn't a time",
             hint="Write how long ago (`10m`, `1h30m`), or a time (`2026-01-31T12:00:00`).",

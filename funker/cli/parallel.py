@@ -5,12 +5,8 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextvars import copy_context
-from typing import TypeVar
 
 from funker.protocol.errors import FunkerError
-
-T = TypeVar("T")
-R = TypeVar("R")
 
 #: Maximum number of threads. Each sends several requests to the Docker engine.
 MAX_THREADS = 16
@@ -18,7 +14,7 @@ MAX_THREADS = 16
 _MAX_BUFFERED_ITEMS = 1000
 
 
-def parallel_map(
+def parallel_map[T, R](
     items: Sequence[T], operation: Callable[[T], R]
 ) -> Iterator[tuple[T, R | FunkerError]]:
     """Apply `operation` to each item in parallel, and yield (item, result or error) in order.
@@ -47,7 +43,7 @@ def parallel_map(
         yield item, error if isinstance(error, FunkerError) else future.result()
 
 
-def interleave(streams: Sequence[Iterator[T]]) -> Iterator[T]:
+def interleave[T](streams: Sequence[Iterator[T]]) -> Iterator[T]:
     """Yield the items of blocking iterators as they arrive, until all end or one raises."""
     import queue
 

@@ -119,6 +119,13 @@ class Session:
 
         return paths.root(self.environ)
 
+    def local_router_address(self) -> str:
+        """Return the address of the local backend's router, or "" for another backend."""
+        from funker.backends.local import paths
+
+        is_local = self.backend_name() is BackendName.LOCAL
+        return paths.router_endpoint(self.state_directory) if is_local else ""
+
     def prefer_context(self, context: str) -> None:
         """Use this Docker context, unless the user has selected a backend or a context."""
         if context and self._context is None and self._backend_name is None:

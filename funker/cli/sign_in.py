@@ -114,7 +114,7 @@ def _user() -> str:
     """Return the current user's name, sanitized for use in a key name."""
     try:
         name = getpass.getuser()
-    except (KeyError, OSError):  # a container's UID may have no passwd entry
+    except KeyError, OSError:  # a container's UID may have no passwd entry
         name = ""
     return (
         "".join(char if char.isascii() and char.isalnum() else "-" for char in name)[:20] or "user"

@@ -216,7 +216,7 @@ def _roll_back(backend: RolloutBackend, record: RolloutRecord, now: float) -> Ro
             spec = backend.deployed()[name]
             backend.deploy(spec)
         ended = rolled_back(record, backend.find(name).labels)
-    except (FunctionNotFound, KeyError):
+    except FunctionNotFound, KeyError:
         ended = None
     except Overtaken as error:
         return record.end("withdrawn", error.message)

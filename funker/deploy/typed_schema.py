@@ -87,5 +87,5 @@ def _report(
         return dict(json.loads(output.rstrip().rpartition("\n")[2]))
     except BackendError as error:
         return {"error": error.message}
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         return {"error": "its imports have ended the process"}

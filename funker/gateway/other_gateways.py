@@ -33,5 +33,5 @@ async def _is_other_and_ready(host: str, port: int) -> bool:
                     return False
                 writer.write(_REQUEST)
                 return (await reader.readline()).startswith(b"HTTP/1.1 200 ")
-    except (OSError, ValueError):  # ValueError if another program sends an overlong line
+    except OSError, ValueError:  # ValueError if another program sends an overlong line
         return False

@@ -5,13 +5,10 @@ from __future__ import annotations
 import functools
 import threading
 from collections.abc import Callable
-from typing import ParamSpec, TypeVar, cast
-
-P = ParamSpec("P")
-T = TypeVar("T")
+from typing import cast
 
 
-def locked_cache(function: Callable[P, T]) -> Callable[P, T]:
+def locked_cache[**P, T](function: Callable[P, T]) -> Callable[P, T]:
     """Like `functools.cache`, but other threads wait for the first call instead of repeating it."""
     cached = cast("Callable[P, T]", functools.cache(function))
     lock = threading.Lock()

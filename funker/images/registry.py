@@ -150,7 +150,7 @@ def remote_digest(docker: DockerClient, reference: str) -> str:
     api: Any = docker.api  # the library's type stubs are incomplete
     try:
         return str(api.inspect_distribution(reference)["Descriptor"]["digest"])
-    except (DockerException, RequestException):
+    except DockerException, RequestException:
         return ""
 
 

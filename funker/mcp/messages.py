@@ -104,7 +104,7 @@ def parse(body: bytes) -> Any:
     """Parse the JSON of a message or a batch. Raises `Refused`."""
     try:
         return json.loads(body)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise Refused(PARSE_ERROR, "the body isn't JSON", 400) from None
 
 

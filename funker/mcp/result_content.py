@@ -118,7 +118,7 @@ def _decode(body: bytes, content_type: str) -> str | None:
     header["content-type"] = content_type
     try:
         text: str = webencodings.decode(body, header.get_content_charset("utf-8"), "strict")[0]
-    except (LookupError, UnicodeError):
+    except LookupError, UnicodeError:
         return None
     return text
 

@@ -63,7 +63,7 @@ def is_valid_pattern(pattern: str) -> bool:
     """Whether validators in other languages can read a regular expression."""
     try:
         return not _SHARED_TOKEN.sub("", pattern) and bool(re.compile(pattern))
-    except (re.error, OverflowError, RecursionError):
+    except re.error, OverflowError, RecursionError:
         return False
 
 

@@ -155,5 +155,5 @@ def progress_message(head: Part, chunk: bytes) -> str:
 def _is_json(body: bytes) -> bool:
     try:
         return isinstance(json.loads(body), dict | list | str)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return False

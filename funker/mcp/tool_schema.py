@@ -116,7 +116,7 @@ def _input_schema(signature: Signature) -> PortableSchema:
     }
     try:
         rewritten, problems = portable_schema({**schema, "properties": properties})
-    except (AttributeError, LookupError, TypeError, RecursionError):  # must not hide other tools
+    except AttributeError, LookupError, TypeError, RecursionError:  # must not hide other tools
         problem = "its schema can't be rewritten, so models see no parameters. Simplify it"
         return PortableSchema({"type": "object", "properties": {}}, [problem])
     return PortableSchema(repair(rewritten).schema, problems)  # inlining has made it deeper

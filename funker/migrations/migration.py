@@ -13,19 +13,17 @@ import contextlib
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
-from typing import Generic, TypeVar
 
 from funker.backends.errors import BackendError
 from funker.backends.installation_format import FORMAT, require_known
 from funker.progress_log import report_progress
 
-#: What the steps of a backend work on.
-Target = TypeVar("Target")
-Action = Callable[[Target], None]
+#: `Target` is what the steps of a backend work on.
+type Action[Target] = Callable[[Target], None]
 
 
 @dataclass(frozen=True, kw_only=True)
-class Step(Generic[Target]):
+class Step[Target]:
     #: The first format that has this step's result.
     format: int
     #: Runs before the new controller starts.
@@ -34,7 +32,7 @@ class Step(Generic[Target]):
     finish: Action[Target] | None = None
 
 
-class Migration(ABC, Generic[Target]):
+class Migration[Target](ABC):
     """The steps after the format `stored`. Raises `OtherFormat` for that of a later release."""
 
     def __init__(self, target: Target, steps: Sequence[Step[Target]], stored: int) -> None:
@@ -84,7 +82,7 @@ class Migration(ABC, Generic[Target]):
     def _begin(self) -> None:
         """Do what all steps need."""
 
-    def _save_prepared(self) -> None:
+    def _save_prepared(self) -> None:  # noqa: B027 - only a swarm has such a record
         """Record that a controller of this release may start."""
 
     @abstractmethod

@@ -11,6 +11,6 @@ def user_at_host() -> str:
     """Return a name like `ann@laptop`."""
     try:
         user = getpass.getuser()
-    except (KeyError, OSError):  # a container's UID may have no passwd entry
+    except KeyError, OSError:  # a container's UID may have no passwd entry
         user = str(os.getuid())
     return f"{user}@{socket.gethostname()}"

@@ -48,7 +48,7 @@ def _run_sender(request: Mapping[str, object]) -> str:
         raise DeliveryFailed(f"can't start the sender process: {error.strerror}") from None
     try:
         result = json.loads(child.stdout.splitlines()[-1])
-    except (ValueError, IndexError):
+    except ValueError, IndexError:
         raise DeliveryFailed(f"the sender process exited with status {child.returncode}") from None
     if "error" in result:
         raise DeliveryFailed(result["error"], hint=result["hint"])

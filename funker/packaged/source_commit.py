@@ -49,7 +49,7 @@ def _ask_git(root: Path) -> str:
         done = subprocess.run(
             command, cwd=root, env=environ, capture_output=True, timeout=_GIT_TIMEOUT_S, check=True
         )
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return ""
     lines = done.stdout.decode(errors="replace").splitlines()
     commit = next((line.split()[-1] for line in lines if line.startswith("# branch.oid ")), "")

@@ -92,7 +92,7 @@ def read(labels: Mapping[str, str], env: Mapping[str, str]) -> dict[str, Any]:
         settings.pop("hide_errors", None)  # stored up to release 0.4.0
         if "env" in settings:
             settings["env"] = {name: env[name] for name in settings["env"] if name in env}
-    except (ValueError, TypeError):  # edited by hand
+    except ValueError, TypeError:  # edited by hand
         return {}
     user_labels = {name: text for name, text in labels.items() if not is_internal_label(name)}
     return settings | ({"labels": user_labels} if user_labels and LABEL in labels else {})
@@ -102,7 +102,7 @@ def updated(labels: Mapping[str, str], values: Mapping[str, Any]) -> dict[str, s
     """Return the labels with these top-level settings replaced. Empty values are left out."""
     try:
         recorded = dict(json.loads(labels[LABEL]))
-    except (KeyError, ValueError, TypeError):
+    except KeyError, ValueError, TypeError:
         return dict(labels)
     kept = {name: value for name, value in recorded.items() if name not in values}
     settings = kept | {name: value for name, value in values.items() if value}

@@ -91,7 +91,7 @@ def flag_paths(spec: FunctionSpec) -> set[str]:
     """Return the paths of the settings that the last deploy of a project took from options."""
     try:
         return {*json.loads(spec.labels[LABEL])["flags"]}
-    except (KeyError, ValueError, TypeError):
+    except KeyError, ValueError, TypeError:
         return set()
 
 
@@ -151,7 +151,7 @@ def _read(labels: Mapping[str, str]) -> tuple[set[str], set[str]]:
         fields = json.loads(labels[LABEL])
         if fields["format"] == _FORMAT:
             return {*fields["variables"]}, {*fields["literals"]}
-    except (KeyError, ValueError, TypeError):
+    except KeyError, ValueError, TypeError:
         pass
     return set(), set()
 

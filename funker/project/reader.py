@@ -28,7 +28,7 @@ import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Annotated, Any, Literal, NamedTuple, TypeVar
+from typing import Annotated, Any, Literal, NamedTuple
 
 from pydantic import BeforeValidator, Field
 
@@ -74,7 +74,6 @@ _HAS_DEFAULT = re.compile(r"\$\{\w+:?[-+]")
 FILES = ("funker.yaml", "funker.yml")
 #: The keys of a copy's entry that name resources of production.
 _NAME_LISTS = ("inherit", "drop")
-V = TypeVar("V", bound=Value)
 
 #: The settings that are nested mappings, each with its type.
 _SECTIONS: dict[str, type[Value]] = {
@@ -856,7 +855,7 @@ def _unknown_setting_hint(name: str) -> str:
     return suggest_setting(plain, FunctionConfig.model_fields, fields)
 
 
-def _model(document: Document, kind: type[V], path: Path_) -> V:
+def _model[V: Value](document: Document, kind: type[V], path: Path_) -> V:
     content = document.content
     for key in path:
         content = content[key]

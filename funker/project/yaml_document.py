@@ -116,7 +116,7 @@ class Document:
         try:
             parent = functools.reduce(operator.getitem, path[:-1], self.content)
             is_in_effect = parent[path[-1]] == self._interpolated[path]
-        except (LookupError, TypeError):
+        except LookupError, TypeError:
             is_in_effect = False
         if is_in_effect:  # a mapping may override what it has merged with `<<`
             self.templates[path] = template

@@ -69,7 +69,7 @@ class Recovery:
         try:
             with self._operations.hold("recovery", name):
                 self._recover(name)
-        except (Busy, Overtaken):  # the next holder goes on
+        except Busy, Overtaken:  # the next holder goes on
             pass
         except FunkerError as error:
             log.warning("can't recover %s: %s", name, error.message, extra={"function": name})

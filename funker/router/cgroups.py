@@ -72,7 +72,7 @@ class Cgroups:
                 cpu_s = self._read(cgroups[id], layout.cpu) * layout.cpu_unit_s
             except PermissionError:
                 raise
-            except (OSError, ValueError):  # the container has just exited
+            except OSError, ValueError:  # the container has just exited
                 continue
             samples[id] = Sample(time.monotonic(), cpu_s, self._memory(cgroups[id], layout))
         return samples

@@ -221,7 +221,7 @@ class Relay:
                 else response
             )
         except CallError as error:
-            outcome = Error(**(error.fields() | {"id": call.id}))
+            outcome = Error(**{**error.fields(), "id": call.id})
         except FunkerError as error:  # this container is misconfigured
             outcome = _unavailable(call, error.message).replace(hint=error.hint, retry_safe=True)
         except (OSError, zmq.ZMQError) as error:  # too many open files, for example

@@ -8,7 +8,7 @@ from __future__ import annotations
 import contextlib
 import json
 from collections.abc import Mapping
-from typing import Any, ClassVar, TypeVar
+from typing import Any, ClassVar
 
 from funker.client.call_encoding import decode_value
 from funker.protocol.errors import ProtocolError
@@ -23,10 +23,9 @@ class Request(Value):
     do: ClassVar[str]
 
 
-R = TypeVar("R", bound=Request)
-
-
-def read_request(call: Call, kinds: Mapping[str, type[R]]) -> tuple[type[R], dict[str, Any]]:
+def read_request[R: Request](
+    call: Call, kinds: Mapping[str, type[R]]
+) -> tuple[type[R], dict[str, Any]]:
     """Return the request's class and its unvalidated fields. Raises `SpecError`."""
     hint = 'Send {"do": "ls"}, for example.'
     try:

@@ -203,7 +203,7 @@ class AccessState:
             own = Access.from_json(fields["own"])
             if fields["format"] == FORMAT and not current.beyond(own):
                 return cls(own, current, bool(fields["pending"]))
-        except (KeyError, ValueError, TypeError, AttributeError):
+        except KeyError, ValueError, TypeError, AttributeError:
             pass  # unrestricted, or edited by hand
         return cls(current, current)
 
@@ -253,7 +253,7 @@ class AccessState:
         return {LABEL: json.dumps(fields, separators=(",", ":"))}
 
 
-def with_own_access(stored: S) -> S:
+def with_own_access[S: FunctionSettings](stored: S) -> S:
     """Return the version that a stored spec belongs to, without any restriction."""
     if LABEL not in stored.labels:
         return stored

@@ -117,7 +117,7 @@ def weight_of(labels: Mapping[str, str]) -> float:
     """Return a canary's traffic weight, or 0 if the function isn't a canary."""
     try:
         return float(json.loads(labels[LABEL])["share"]) if LABEL in labels else 0.0
-    except (ValueError, KeyError, TypeError):  # edited by hand
+    except ValueError, KeyError, TypeError:  # edited by hand
         return 0.0
 
 
@@ -138,5 +138,5 @@ def read_canary(labels: Mapping[str, str]) -> Canary | None:
             ),
             content.get("replay_check", "off"),
         )
-    except (ValueError, KeyError, TypeError, SpecError):
+    except ValueError, KeyError, TypeError, SpecError:
         return None

@@ -205,5 +205,5 @@ def _read(text: str) -> EnvironmentLabel | None:
             expires=int(content.get("expires", 0)),
             cleanup=str(content.get("cleanup", "")),
         )
-    except (ValueError, KeyError, TypeError, OverflowError):  # edited by hand
+    except ValueError, KeyError, TypeError, OverflowError:  # edited by hand
         return None

@@ -18,7 +18,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Any, TypeVar
+from typing import Any
 
 from funker.protocol.key_permissions import DEFAULT_CALL_GRANTS, GATEWAY
 from funker.spec.attachments import Value
@@ -80,8 +80,6 @@ _IF_INVALID: dict[str, dict[str, Any]] = {
 #: The field path of each setting, by label.
 _FIELDS = {setting.label: setting.field for setting in SETTINGS.values() if setting.label}
 _CRONJOB_PREFIX = "swarm.cronjob."
-
-P = TypeVar("P", bound=Value)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -250,7 +248,7 @@ def _fields(policy: str, labels: Mapping[str, str]) -> dict[str, str]:
     }
 
 
-def _read_each(
+def _read_each[P: Value](
     policy_class: type[P], labels: Mapping[str, str], fields: Mapping[str, str], problems: list[str]
 ) -> dict[str, Any]:
     """Parse labels one by one, so that an invalid one doesn't lift the others' restrictions."""
@@ -264,7 +262,7 @@ def _read_each(
     return values | closed
 
 
-def _read(
+def _read[P: Value](
     policy_class: type[P], labels: Mapping[str, str], fields: Mapping[str, str], problems: list[str]
 ) -> P | None:
     """Parse a policy. If it is invalid, append a message to `problems` and return None."""

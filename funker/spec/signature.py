@@ -136,6 +136,6 @@ def read(labels: Mapping[str, str]) -> Signature:
             str(fields.get("result_kind", "")),
             dict(fields.get("result_schema", {})),
         )
-    except (ValueError, TypeError, AttributeError, RecursionError):
+    except ValueError, TypeError, AttributeError, RecursionError:
         # The label was edited by hand, or is from a later release.
         return Signature()

@@ -57,7 +57,7 @@ def of_annotation(annotation: str, types: Types) -> Schema:
     """Return the schema for the source text of an annotation. {} accepts any value."""
     try:
         return _of_node(parse_expression(annotation), types)
-    except (SyntaxError, ValueError, IndexError, RecursionError):
+    except SyntaxError, ValueError, IndexError, RecursionError:
         return {}
 
 

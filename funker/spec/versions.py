@@ -190,7 +190,7 @@ def version_from_labels(labels: Mapping[str, str]) -> Version | None:
     try:
         fields = json.loads(labels[DEPLOY_LABEL])
         return Version.from_json({**fields, "number": version_number_of(labels) or 1})
-    except (KeyError, ValueError, TypeError):  # missing, or edited by hand
+    except KeyError, ValueError, TypeError:  # missing, or edited by hand
         return None
 
 

@@ -13,19 +13,22 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from private_engine.commands import run, say
+from private_engine.errors import NotPossible
 
 #: Shared by all labs on this machine.
 CACHE = Path("/var/lib/funker-lab/cache")
 #: The default release. FUNKER_LAB_DEBIAN names another.
 DEFAULT_RELEASE = "trixie"
 #: The packages of `python:3-slim`, and tini.
-IMAGE_PACKAGES = "python3,python3-pip,ca-certificates,tini"
+IMAGE_PACKAGES = "ca-certificates,netbase,tzdata,tini"
+#: Funker's version of Python. Debian's is older, so the image gets conda-forge's.
+PYTHON = (Path(__file__).parents[2] / ".python-version").read_text().strip()
 #: Left out as in `python:3-slim`. Each new lab imports the image, so the image stays small.
 NOT_IN_IMAGE = (
     *("./dev/*", "./proc/*"),
     *("./var/cache/apt/archives/*", "./var/lib/apt/lists/*"),
     *("./usr/share/doc/*", "./usr/share/locale/*"),
-    "./usr/lib/python3*/EXTERNALLY-MANAGED",
+    *("./usr/local/conda-meta", "./usr/local/share/man", "./usr/local/lib/*.a"),
     # debootstrap copies the machine's host name and resolvers. Engines write their own.
     *("./etc/hostname", "./etc/resolv.conf"),
 )
@@ -58,7 +61,7 @@ chroot "$1" apt-get update -qq
 chroot "$1" apt-get install --yes -qq --no-install-recommends $2
 """
 #: Part of the cached directory's name. Raise the version when this module writes other contents.
-VERSION = 2
+VERSION = 3
 
 
 @dataclass(frozen=True)
@@ -74,7 +77,7 @@ class Release:
 
     @property
     def directory(self) -> Path:
-        return CACHE / f"{self.name}-{platform.machine()}-{VERSION}"
+        return CACHE / f"{self.name}-{platform.machine()}-{PYTHON}-{VERSION}"
 
     @property
     def image(self) -> Path:
@@ -100,6 +103,11 @@ class Release:
         """Unpack the release, unless the cache has it."""
         if self.directory.exists():
             return
+        if not shutil.which("micromamba"):
+            raise NotPossible(
+                f"the lab's base image gets Python {PYTHON} from conda-forge",
+                hint="install micromamba",
+            )
         say(f"unpacking Debian {self.name} with its engine (once, about two minutes)")
         staging = self.directory.with_suffix(".new")
         shutil.rmtree(staging, ignore_errors=True)
@@ -111,7 +119,9 @@ class Release:
             *(*ISOLATED, "debootstrap", "--variant=minbase", packages),
             *(self.name, str(root), usual_mirror, SCRIPT),
         )
+        _install_python(root)
         _make_image(root, staging / self.image.name)
+        shutil.rmtree(root / "usr/local")  # the engine needs no Python
         quiet = {**os.environ, "DEBIAN_FRONTEND": "noninteractive"}
         buildx = "" if self.name in WITHOUT_BUILDX else " docker-buildx"
         run(*ISOLATED, "sh", "-c", INSTALL, "sh", str(root), ENGINE_PACKAGES + buildx, env=quiet)
@@ -119,6 +129,20 @@ class Release:
         shutil.rmtree(root)
         # Rename in one step, so that a crash never leaves half a release in the cache.
         staging.rename(self.directory)
+
+
+def _install_python(root: Path) -> None:
+    """Install Python and pip in /usr/local, where official images have them."""
+    prefix = root / "usr/local"
+    shutil.rmtree(prefix)
+    run(
+        *("micromamba", "create", "--quiet", "--yes", "--always-copy", "--channel=conda-forge"),
+        *("--prefix", str(prefix), "--relocate-prefix=/usr/local", f"python={PYTHON}", "pip"),
+    )
+    # Python finds its own copies of OpenSSL and others. Debian's programs must not find them.
+    (root / "etc/ld.so.conf.d/libc.conf").unlink()
+    (prefix / "ssl/cacert.pem").unlink()
+    (prefix / "ssl/cacert.pem").symlink_to(CERTIFICATES)
 
 
 def _make_image(root: Path, tar: Path) -> None:

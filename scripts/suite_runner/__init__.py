@@ -18,4 +18,4 @@ repetition     `scripts/test again`
 import sys
 
 if sys.version_info < (3, 11):  # noqa: UP036 - the machine's Python runs this, and may lack tomllib
-    sys.exit(f"python3 is {sys.version.split()[0]}, and 3.11 is the oldest supported version")
+    sys.exit(f"python3 is {sys.version.split()[0]}, and the scripts need 3.11 or later")

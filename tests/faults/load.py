@@ -217,7 +217,7 @@ class Submitters(Callers):
         while True:
             try:
                 return send()
-            except (funker.QueueFull, funker.DeadlineExceeded):
+            except funker.QueueFull, funker.DeadlineExceeded:
                 time.sleep(RETRY_DELAY_S)
 
     def _await(self, pending: tuple[str, str]) -> None:

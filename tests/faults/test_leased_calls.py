@@ -140,7 +140,7 @@ class LeaseCampaign(Campaign):
         try:
             with self._harness.backend.controller() as controller:
                 status = RouterStatus.from_json(controller.query("status"))
-        except (CallError, NoController):
+        except CallError, NoController:
             pass  # the router is restarting
         else:
             if (function := status.functions.get(target.name)) is not None:

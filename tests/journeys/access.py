@@ -83,7 +83,7 @@ class App:
             connection.request("GET", f"/function/{name or self.name}/hook", headers=headers)
             response = connection.getresponse()
             body = json.loads(response.read())
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             return Response(0)
         finally:
             connection.close()

@@ -153,7 +153,7 @@ def _running(client: DockerClient, name: str) -> set[str]:
     """Return the IDs of the running tasks, or nothing while the engine is down."""
     try:
         tasks = client.api.tasks(filters={"service": name, "desired-state": "running"})
-    except (docker.errors.APIError, requests.exceptions.ConnectionError):
+    except docker.errors.APIError, requests.exceptions.ConnectionError:
         return set()
     return {task["ID"] for task in tasks if task["Status"]["State"] == "running"}
 

@@ -210,7 +210,7 @@ class ProcessFiles:
     def stored_pids(self) -> dict[str, Any]:
         try:
             stored: dict[str, Any] = json.loads(self.lock.read_text())
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return {}
         return stored
 

@@ -183,7 +183,7 @@ def _read_versions(file: Path) -> dict[str, Any]:
     """Return the fields of each version, by item name."""
     try:
         stored = json.loads(file.read_bytes())
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         return {}
     versions = [entry for entry in stored if isinstance(entry, dict)]
     return {

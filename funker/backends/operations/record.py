@@ -110,5 +110,5 @@ class OperationRecord:
             types = {field.name: type(getattr(unreadable, field.name)) for field in fields(cls)}
             record = cls(**{name: convert(stored[name]) for name, convert in types.items()})
             return record if stored["format"] == FORMAT else unreadable
-        except (ValueError, TypeError, KeyError):
+        except ValueError, TypeError, KeyError:
             return unreadable

@@ -97,5 +97,5 @@ def process_state(pid: str) -> str:
     """Return the letter for a process's state, as `ps` shows it. Empty if there is no process."""
     try:
         return Path(f"/proc/{pid}/stat").read_bytes().rpartition(b") ")[2][:1].decode()
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return ""

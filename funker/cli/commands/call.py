@@ -224,7 +224,7 @@ def _is_piped() -> bool:
     """Whether stdin is a pipe or a file, not a terminal or /dev/null."""
     try:
         mode = os.fstat(sys.stdin.fileno()).st_mode
-    except (OSError, ValueError):  # stdin is closed, or has no descriptor
+    except OSError, ValueError:  # stdin is closed, or has no descriptor
         return False
     if not (stat.S_ISFIFO(mode) or stat.S_ISREG(mode) or stat.S_ISSOCK(mode)):
         return False

@@ -178,7 +178,7 @@ def _is_file_of(path: Path, name: str, backend: KeyStore) -> bool:
 
     try:
         public = parse(read_text(path)).get("CLIENT_PUBLIC") if path.is_file() else None
-    except (OSError, TextError):
+    except OSError, TextError:
         return False
     keys = backend.keys()
     return any((key.name, key.public) == (name, public) for key in keys)

@@ -363,7 +363,7 @@ def _show_calls(function: Foreground) -> None:
             try:
                 for record in function.calls():
                     show_call(record)
-            except (NoController, RouterUnavailable):  # the main loop reports it
+            except NoController, RouterUnavailable:  # the main loop reports it
                 time.sleep(_BACKEND_POLL_INTERVAL_S)
             except FunkerError as error:
                 if not function.is_stopping:

@@ -202,7 +202,7 @@ class Foreground:
         try:
             with self.backend.controller() as controller:
                 records = controller.query("calls", function=self.name)
-        except (NoController, RouterUnavailable):
+        except NoController, RouterUnavailable:
             return set()
         return {record["id"] for record in records}
 

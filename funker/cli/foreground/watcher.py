@@ -70,7 +70,7 @@ class Watcher:
         return changed
 
 
-def _directory_changes(directories: list[Path]) -> Generator[set[Path], None, None]:
+def _directory_changes(directories: list[Path]) -> Generator[set[Path]]:
     """Yield batches like `Watcher.changes`. Ends early if a directory has just disappeared."""
     from watchfiles import watch
 
@@ -102,6 +102,6 @@ def is_own_output(path: Path) -> bool:
 def _state_of(path: Path) -> _FileState:
     try:
         status = path.stat()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     return status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns

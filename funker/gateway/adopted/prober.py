@@ -210,7 +210,7 @@ async def _request(
         headers = await _finish_response(reader)
         if check.follows_redirects and _is_redirect(line):
             next_path = _redirect_path(headers.get("location", ""), check)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         line = b""
     finally:
         writer.close()

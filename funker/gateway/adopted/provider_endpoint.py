@@ -99,7 +99,7 @@ class ProviderEndpoint:
                 reply = await self._router.query(
                     "function", function=TRAEFIK, credential=credential
                 )
-        except (CallError, TimeoutError):
+        except CallError, TimeoutError:
             return NO_ROUTER
         if "function" in reply:
             return None

@@ -61,7 +61,7 @@ class TraefikApi:
             if bodies != reading.bodies:
                 reading.config = RunningConfig(*map(json.loads, bodies))
                 reading.bodies = bodies
-        except (OSError, TimeoutError, ValueError, RecursionError):
+        except OSError, TimeoutError, ValueError, RecursionError:
             reading.config = None
             reading.bodies = []
         reading.started_at = started_at

@@ -5,8 +5,6 @@
 
 from __future__ import annotations
 
-from typing import TypeVar
-
 from starlette.requests import Request
 
 from funker.client.builtin_request import BuiltinRequest
@@ -19,8 +17,6 @@ from funker.protocol.messages import Call
 from funker.protocol.status import RouterStatus
 from funker.spec.policies.allowed_ips import refusing
 from funker.telemetry.admission import ALLOW_LISTS_QUERY, POLICIES
-
-T = TypeVar("T")
 
 #: Default deadline of a call to a built-in function.
 CALL_TIMEOUT_S = 30.0
@@ -76,12 +72,12 @@ async def read_body(http: Request) -> bytes:
     return bytes(body)
 
 
-async def call_builtin(http: Request, request: BuiltinRequest[T]) -> T:
+async def call_builtin[T](http: Request, request: BuiltinRequest[T]) -> T:
     """Send a request with the HTTP client's token, and return the result. Raises `CallError`."""
     return request.result(await http.app.state.router.run_routed(builtin_call(http, request)))
 
 
-def builtin_call(http: Request, request: BuiltinRequest[T]) -> Call:
+def builtin_call[T](http: Request, request: BuiltinRequest[T]) -> Call:
     call = request.call(
         deadline=_OPERATION_TIMEOUTS_S.get(request.operation, CALL_TIMEOUT_S),
         idempotent=request.operation in _IDEMPOTENT_REQUESTS,

@@ -13,7 +13,7 @@ import os
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import accumulate
-from typing import Any, TypeVar
+from typing import Any
 
 from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.core import (
@@ -41,8 +41,6 @@ from funker.spec.settings_table import POLICY_SETTINGS
 from funker.telemetry.controller_conditions import diagnose_controller
 from funker.telemetry.function_conditions import DOWN_THRESHOLD_S, OUTAGE_KINDS, diagnose_functions
 from funker.telemetry.replica_counts import replica_states
-
-T = TypeVar("T")
 
 #: One function's entry in the router's reply to the `metrics` query.
 FunctionMetrics = Mapping[str, Any]
@@ -276,7 +274,7 @@ def _http_status(outcome: str) -> int:
     return 200 if outcome == "ok" else STATUS.get(outcome, 500)
 
 
-async def _job_counts(
+async def _job_counts[T](
     request: BuiltinRequest[T], router: LoopTransport, status: RouterStatus, credential: str
 ) -> T | None:
     """Fetch counts from the job service. None if it is unavailable."""

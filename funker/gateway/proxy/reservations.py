@@ -192,7 +192,7 @@ class Reservation:
             if self._is_stale:
                 await require_listed(self.call.function, self.address.host)
             self.connection = await connect(self.address)
-        except (OSError, TimeoutError):
+        except OSError, TimeoutError:
             if self._task_id:  # nothing in its container could tell the router
                 problem = f"the gateway can't connect to its port {self.address.port}"
                 self._pool.reservations.router.report(Probed(task=self._task_id, problem=problem))
@@ -226,7 +226,7 @@ class Reservation:
             return
         try:
             (await connect(self.address)).transport.close()
-        except (OSError, TimeoutError):
+        except OSError, TimeoutError:
             self.abort_connection()
 
     def abort_connection(self) -> None:

@@ -211,7 +211,7 @@ async def _try_directly(address: UpstreamAddress) -> UpstreamConnection | None:
             check = await _open(address.host, address.port, address.check_key)
             check.transport.close()
             is_verified = connection.is_reusable  # the server may have closed it meanwhile
-    except (OSError, TimeoutError):
+    except OSError, TimeoutError:
         pass
     finally:
         if connection is not None and not is_verified:

@@ -35,4 +35,4 @@ def _covers(source: str, path: str) -> bool:
     if any(text in source for text in ("$", "**", "\\", "'", '"')):  # it may be any path
         return True
     patterns = filter(None, posixpath.normpath(f"/{source}").split("/"))
-    return all(map(fnmatch.fnmatchcase, path.split("/"), patterns))
+    return all(map(fnmatch.fnmatchcase, path.split("/"), patterns, strict=False))

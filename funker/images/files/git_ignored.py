@@ -84,7 +84,7 @@ def run_git(directory: Path, *arguments: str) -> subprocess.CompletedProcess[byt
     command = ["git", "-C", str(directory), *arguments]
     try:
         result = subprocess.run(command, capture_output=True, timeout=_GIT_TIMEOUT_S, check=False)
-    except (OSError, subprocess.TimeoutExpired):
+    except OSError, subprocess.TimeoutExpired:
         return None
     return result if result.returncode in (0, 1) else None
 

@@ -9,7 +9,7 @@ _ON_THIS_MACHINE = "For the local backend, install them on this machine."
 _HINTS = {
     r"apt-get: (command )?not found": (
         "The base image must be based on Debian or Ubuntu, and one like Alpine isn't. Use "
-        "`--base python:3.12-slim`, or for a web app, your own Dockerfile."
+        "`--base python:3.15-slim`, or for a web app, your own Dockerfile."
     ),
     r"pg_config executable not found|libpq-fe\.h": (
         "psycopg2 is compiled during its installation. Require a recent psycopg2-binary, or list "

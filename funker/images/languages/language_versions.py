@@ -10,12 +10,10 @@ import sys
 from collections.abc import Iterable
 
 #: The base image of functions and of the controller, unless `--base` or FUNKER_BASE overrides it.
-DEFAULT_BASE = "python:3.12-slim"
+DEFAULT_BASE = "python:3.15-slim"
 #: The Python of that image.
-DEFAULT_PYTHON = (3, 12)
-#: The newest Python that `requires-python` can choose.
-NEWEST_PYTHON = (3, 14)
-#: The oldest Python that a base image may have.
+DEFAULT_PYTHON = (3, 15)
+#: The oldest Python that a function's base image may have.
 OLDEST_PYTHON = (3, 11)
 #: Every replica needs this library. Pinned, so that all machines build the same runtime.
 PYZMQ = "27.3.0"

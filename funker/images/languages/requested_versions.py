@@ -11,7 +11,6 @@ from typing import NamedTuple
 from funker.images.languages import python_ranges
 from funker.images.languages.language_versions import (
     DEFAULT_PYTHON,
-    NEWEST_PYTHON,
     NODE,
     OLDEST_NODE,
     OLDEST_PYTHON,
@@ -24,10 +23,7 @@ DEFAULT_NODE = int(NODE.partition("==")[2].partition(".")[0])
 #: In order of precedence. The first two are for Python.
 _FILES = (".python-version", "runtime.txt", ".nvmrc", ".node-version", "package.json")
 #: Nearest to the default first.
-_PYTHONS = sorted(
-    ((3, minor) for minor in range(OLDEST_PYTHON[1], NEWEST_PYTHON[1] + 1)),
-    key=lambda version: (version < DEFAULT_PYTHON, version),
-)
+_PYTHONS = [(3, minor) for minor in range(DEFAULT_PYTHON[1], OLDEST_PYTHON[1] - 1, -1)]
 #: Stands for the latest release of a minor version, which an official image has.
 _LATEST_PATCH = 99
 
@@ -105,7 +101,7 @@ def required_python(manifest: str) -> str:
         tables = tomllib.loads(manifest)
         poetry = tables.get("tool", {}).get("poetry", {}).get("dependencies", {})
         text = poetry.get("python") or tables.get("project", tables).get("requires-python")
-    except (ValueError, AttributeError, RecursionError):  # the installer reports these
+    except ValueError, AttributeError, RecursionError:  # the installer reports these
         return ""
     return " ".join(text.split())[:200] if isinstance(text, str) else ""
 
@@ -130,7 +126,7 @@ def python_request(
 def _node_engine(manifest: str) -> str:
     try:
         text = json.loads(manifest)["engines"]["node"]
-    except (ValueError, LookupError, TypeError, RecursionError):
+    except ValueError, LookupError, TypeError, RecursionError:
         return ""
     return text.strip()[:100] if isinstance(text, str) and _CONDITION.search(text) else ""
 

@@ -147,7 +147,7 @@ def _is_built_by_funker(storage: Storage, digest: str) -> bool:
             return any(_is_built_by_funker(storage, _digest_of(child)) for child in children)
         config = json.loads(storage.read(_digest_of(manifest["config"])))
         return LABEL_BASE in config["config"]["Labels"]
-    except (ValueError, LookupError, TypeError):  # no labels, or not an image
+    except ValueError, LookupError, TypeError:  # no labels, or not an image
         return False
 
 

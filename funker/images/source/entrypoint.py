@@ -141,7 +141,7 @@ def subscriptions(text: bytes) -> list[str]:
     """Return the literal event patterns in a Python module's `subscriber` decorators."""
     try:
         tree = parse_module(text)
-    except (SyntaxError, ValueError):  # the build reports errors
+    except SyntaxError, ValueError:  # the build reports errors
         return []
     decorators = (
         decorator

@@ -73,7 +73,7 @@ class RepositoryCache:
             copy = Checkout(
                 str(record["commit"]), float(record["fetched"]), str(record.get("subject", ""))
             )
-        except (FileNotFoundError, ValueError, KeyError, TypeError):
+        except FileNotFoundError, ValueError, KeyError, TypeError:
             return None
         return copy if COMMIT.fullmatch(copy.commit) and self.path(copy.commit).is_dir() else None
 

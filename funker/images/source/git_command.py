@@ -194,7 +194,7 @@ def subject_of(path: Path) -> str:
             timeout=_DESCRIBE_TIMEOUT_S,
             check=False,
         )
-    except (OSError, subprocess.TimeoutExpired):
+    except OSError, subprocess.TimeoutExpired:
         return ""
     return parse_subject(process.stdout)
 
@@ -223,7 +223,7 @@ def commit_of(path: Path, *, warn: Callable[[str], object] = str) -> str:
             timeout=_DESCRIBE_TIMEOUT_S,
             check=False,
         )
-    except (OSError, subprocess.TimeoutExpired):
+    except OSError, subprocess.TimeoutExpired:
         return ""
     if remedy := _TRUST_COMMAND.search(process.stderr):
         warn(

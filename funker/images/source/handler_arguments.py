@@ -54,7 +54,7 @@ def signature_of(source: Source | None, config: FunctionConfig) -> Signature:
     if config.parameters:
         try:
             (stub,) = parse_module(f"def handle(*, {', '.join(config.parameters)}): ...").body
-        except (SyntaxError, ValueError):
+        except SyntaxError, ValueError:
             hint = "Write each as in Python: `city: str`, `days: int = 3`."
             raise SpecError("parameter", f"can't read {[*config.parameters]}", hint=hint) from None
         assert isinstance(stub, ast.FunctionDef)
@@ -206,5 +206,5 @@ def _value(default: ast.expr | None) -> Any:
         return None
     try:
         return json.loads(json.dumps(ast.literal_eval(default), allow_nan=False))
-    except (ValueError, TypeError, RecursionError):
+    except ValueError, TypeError, RecursionError:
         return None

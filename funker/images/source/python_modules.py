@@ -17,7 +17,7 @@ def parse_file(source: Source, path: str | None) -> ast.Module:
     file = next((candidate for candidate in source.files if candidate.path == path), None)
     try:
         return parse_module(file.location.read_bytes() if file else "")
-    except (SyntaxError, ValueError):  # may be newer syntax; the build reports real errors
+    except SyntaxError, ValueError:  # may be newer syntax; the build reports real errors
         return parse_module("")
 
 

@@ -13,7 +13,7 @@ def uses_typed(code: bytes) -> bool:
         return False
     try:
         module = parse_module(code)
-    except (SyntaxError, ValueError):  # may be newer syntax; the build reports real errors
+    except SyntaxError, ValueError:  # may be newer syntax; the build reports real errors
         return b"funker.typed" in code
     return _refers_to_typed(module, module)
 

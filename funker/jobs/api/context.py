@@ -8,7 +8,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from funker.client.call_encoding import encode_value
 from funker.client.caller_settings import max_body
@@ -36,7 +36,6 @@ from funker.protocol.messages import Call
 from funker.service.builtin_request import Request
 from funker.spec.parse.values import SpecError
 
-T = TypeVar("T")
 #: Jobs to change per query. Other queries can run between batches.
 BATCH_SIZE = 1000
 
@@ -273,7 +272,7 @@ class JobsRequest(Request):
         raise NotImplementedError
 
 
-async def in_batches(
+async def in_batches[T](
     jobs: JobsContext, ids: Sequence[str], work: Callable[[Store, Sequence[str]], T]
 ) -> list[T]:
     """Run `work` on each batch of job IDs, and return the results."""
@@ -289,7 +288,7 @@ def encode_field(value: object) -> tuple[str, bytes]:
     """Return the content type and body for a request's field `value`. Raises `SpecError`."""
     try:
         return encode_value(value)
-    except (TypeError, RecursionError):
+    except TypeError, RecursionError:
         problem = "it has a number that isn't finite, or is nested too deeply"
         raise SpecError("value", problem, hint="Send it as `body`, in base64.") from None
 

@@ -6,7 +6,7 @@ import asyncio
 import math
 import time
 from collections.abc import Mapping, Sequence
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple, TypeVar, cast
 
 from funker.admin import fleet_api
 from funker.client.builtin_request import BuiltinRequest
@@ -98,7 +98,7 @@ class DashboardContext:
             await asyncio.sleep(fetched_at + MIN_FLEET_REFRESH_INTERVAL_S - now)
             fetched_at, result = self._fleet_cache.get(key, (-math.inf, None))
         if now < fetched_at + (0 if bypass_cache else FLEET_CACHE_TTL_S):
-            return result
+            return cast("T | None", result)
         now = time.monotonic()
         try:
             result = request.result(

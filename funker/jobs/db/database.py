@@ -340,7 +340,7 @@ def _url(location: str) -> sa.URL:
         raise BadStore(f"FUNKER_STORE: {NOT_A_STORE}", hint=STORE_FORMS_HINT)
     try:
         url = sa.make_url(location)
-    except (sa.exc.ArgumentError, ValueError):
+    except sa.exc.ArgumentError, ValueError:
         url = None
     # With @ in a password, its end would be taken for the host, and appear in messages.
     if url is None or "@" in (url.host or ""):

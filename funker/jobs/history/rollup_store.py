@@ -76,7 +76,8 @@ class RollupStore:
             filters = (_c.function == function, _c.at >= since, _c.at <= at)
             query = sa.select(_c.version).where(*filters, _c.version != version)
             query = query.order_by(_c.at.desc()).limit(1)
-            return connection.scalar(query)
+            previous: int | None = connection.scalar(query)
+        return previous
 
     def sample(self, function: str, version: int, since: float, at: float) -> list[Rollup]:
         """Return about `SAMPLE_SIZE` rollups of a version, evenly spaced from `since` to `at`."""
@@ -94,7 +95,7 @@ class RollupStore:
         with self._database.transaction() as connection:
             connection.execute(_rollups.delete().where(_c.at < before))
 
-    def _read(self, query: sa.Select[Any]) -> list[Rollup]:
+    def _read(self, query: sa.Select[*tuple[Any, ...]]) -> list[Rollup]:
         with self._database.reading() as connection:
             rows = connection.execute(query).all()
         return [

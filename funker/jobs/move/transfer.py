@@ -179,4 +179,5 @@ def _pending(store: Database) -> dict[str, Any] | None:
 
 def _note(store: Database, name: str) -> str | None:
     with store.transaction() as connection:
-        return connection.scalar(sa.select(notes.c.value).where(notes.c.name == name))
+        value: str | None = connection.scalar(sa.select(notes.c.value).where(notes.c.name == name))
+    return value

@@ -163,7 +163,7 @@ def content(body: bytes, content_type: str) -> dict[str, Any]:
     if media_type(content_type) == JSON:
         try:
             return {"value": json.loads(body)}
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             pass
     return {"body": b64encode(body).decode(), "content_type": content_type}
 

@@ -22,7 +22,7 @@ UNREAD = "unread"
 
 def describe(job: Job, step: Step) -> dict[str, Any]:
     """Return a step as JSON. It has `may_have_run` if nobody knows whether it took effect."""
-    fields = step.to_json() | {"state": state(job, step), "failures": step.failures}
+    fields: dict[str, Any] = step.to_json() | {"state": state(job, step), "failures": step.failures}
     if fields["state"] != step.state:
         step = step._replace(state=fields["state"], until=None)
     for field in ("begun_at", "until", "ended_at"):

@@ -746,7 +746,7 @@ class Store(Database):
         )
         return next(iter(self._select(query.limit(1))), None)
 
-    def _select(self, query: sa.Select[Any]) -> list[Job]:
+    def _select(self, query: sa.Select[*tuple[Any, ...]]) -> list[Job]:
         with self.transaction() as connection:
             return [Job(*row) for row in connection.execute(query)]
 

@@ -113,7 +113,7 @@ def _run_tasks(tasks: queue.SimpleQueue[Callable[[], None] | None]) -> None:
         del task  # it refers to its `StoreThread`, and to the bodies of its jobs
 
 
-async def retry_until_available(attempt: Callable[[], Awaitable[T]]) -> T:
+async def retry_until_available[T](attempt: Callable[[], Awaitable[T]]) -> T:
     """Retry until the store is available again. Repeats of the same error aren't logged."""
     last_error = ""
     while True:

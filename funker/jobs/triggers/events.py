@@ -88,7 +88,7 @@ def _data(fields: dict[str, Any]) -> tuple[str, bytes]:
     if "data_base64" in fields:
         try:
             data = base64.b64decode(fields.pop("data_base64"), validate=True)
-        except (TypeError, ValueError, binascii.Error):
+        except TypeError, ValueError, binascii.Error:
             raise SpecError("data_base64", "not valid base64") from None
         return content_type or BYTES, data
     if "data" not in fields:

@@ -73,7 +73,7 @@ def json_value(text: str, *path: str) -> Any:
     """Return the value at a path in JSON objects, or None. The build reports invalid JSON."""
     try:
         value = json.loads(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     for key in path:
         value = value.get(key) if isinstance(value, dict) else None

@@ -66,7 +66,7 @@ def _unused_processes(files: Files) -> tuple[str, ...]:
     """Return a warning if a Procfile beside a Dockerfile has more than the web server."""
     try:
         processes = parse_procfile(files.get("Procfile", ""))
-    except (ProcfileError, TextError):  # the Dockerfile doesn't depend on it
+    except ProcfileError, TextError:  # the Dockerfile doesn't depend on it
         return ()
     unused = [f"`{name}`" for name in processes if name == "release" or name not in _NOT_WORKERS]
     warning = (

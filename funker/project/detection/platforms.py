@@ -114,7 +114,7 @@ def _keys_of(file: Path) -> dict[str, list[Any]] | None:
             tomllib.loads(text) if is_toml else Document(file, text=text).content
         ):
             keys.setdefault(key, []).append(value)
-    except (FunkerError, ValueError, RecursionError):
+    except FunkerError, ValueError, RecursionError:
         return None
     return keys
 

@@ -81,9 +81,9 @@ class Prometheus:
             return read_reply(self._request(query))._replace(at=at)
         except urllib.error.HTTPError as error:
             return Reading(problem=f"Prometheus responds with status {error.code}")
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             return Reading(problem=f"the reconciler can't reach Prometheus at {self._url}")
-        except (ValueError, LookupError, TypeError, RecursionError):
+        except ValueError, LookupError, TypeError, RecursionError:
             return Reading(problem=f"{self._url} doesn't respond like Prometheus, or with too much")
 
     def _request(self, query: str) -> Any:

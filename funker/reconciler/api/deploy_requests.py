@@ -119,7 +119,7 @@ class SeveralDeploys(FleetRequest):
     by: str = ""
 
     def requests(self) -> list[Deploy]:
-        return [self.kind(**fields | {"by": self.by}) for fields in self.deploys]
+        return [self.kind(**{**fields, "by": self.by}) for fields in self.deploys]
 
 
 class LostOptions(SeveralDeploys):

@@ -167,7 +167,7 @@ class _LogReader:
         try:
             with path.open("rb") as file:
                 ring = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return None
         return cls(ring) if len(ring) == _size(RING_ENTRIES) else None
 

@@ -79,7 +79,7 @@ class DockerCheck(NamedTuple):
             return None
         try:
             return _request(self._words(), self.timeout_s or _TIMEOUT_S)
-        except (ValueError, getopt.GetoptError):
+        except ValueError, getopt.GetoptError:
             return None
 
     def _words(self) -> Sequence[str]:

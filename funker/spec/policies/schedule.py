@@ -304,6 +304,6 @@ _AWS_CRON_HINT = "Write it like `cron(0 12 * * ? *)`, or as Unix cron without `c
 def _zone(name: str, field: str) -> ZoneInfo:
     try:
         return ZoneInfo(name)
-    except (OSError, ValueError, KeyError):
+    except OSError, ValueError, KeyError:
         hint = "Write it like `Europe/Berlin`."
         raise SpecError(field, f'there is no time zone "{name}"', hint=hint) from None

@@ -13,12 +13,11 @@ import heapq
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import pairwise
-from typing import Any, TypeVar
+from typing import Any
 
 from tests.faults.judge.verdict import DUPLICATE, FAILED, LOST, WRONG, Rules, Violation
 from tests.faults.ledger import OK, Job, Ledger, Operation, Outcome, Run, RunEnd
 
-Record = TypeVar("Record", Outcome, Run, RunEnd)
 #: The verdict lists this many of the slowest operations, with all faults since `LEAD_S` seconds
 #: before each.
 SLOWEST, LEAD_S = 3, 3.0
@@ -148,7 +147,9 @@ def _with_operations(ledger: Ledger) -> Iterator[tuple[Operation, Outcome]]:
             yield operations[outcome.key], outcome
 
 
-def _by_key(records: Iterable[Record]) -> defaultdict[str, list[Record]]:
+def _by_key[Record: (Outcome, Run, RunEnd)](
+    records: Iterable[Record],
+) -> defaultdict[str, list[Record]]:
     grouped: defaultdict[str, list[Record]] = defaultdict(list)
     for record in records:
         grouped[record.key].append(record)

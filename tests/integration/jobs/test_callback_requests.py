@@ -41,7 +41,7 @@ async def server(
                 writer.write(b"x" * 65536)
                 await writer.drain()
             await reader.read()
-        except (OSError, asyncio.CancelledError):
+        except OSError, asyncio.CancelledError:
             pass
         finally:
             writer.close()

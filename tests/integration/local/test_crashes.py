@@ -76,7 +76,7 @@ def _kill(machine, find: Callable[[Any], int]) -> None:
         try:
             parent = int(Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[1])
             os.kill(pid, signal.SIGKILL)
-        except (ProcessLookupError, FileNotFoundError):  # ended by itself, after a result
+        except ProcessLookupError, FileNotFoundError:  # ended by itself, after a result
             return False
         return True
 

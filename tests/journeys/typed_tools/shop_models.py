@@ -62,7 +62,7 @@ class Period(BaseModel):
 
 class Node(BaseModel):
     name: str
-    children: list["Node"] = []
+    children: list[Node] = []
 
 
 class Cat(BaseModel):

@@ -200,7 +200,7 @@ def alias_and_validator(mail: Mail | None = None):
     {"period": {"start": "2030-01-01", "end": "2030-01-02"}, "owner": "ada"},
     {"period": {"start": "2030-01-02", "end": "2030-01-01"}, "owner": "ada"},
 )
-def model_validator(period: "Period", *, owner: "str"):
+def model_validator(period: Period, *, owner: str):
     return repr(locals())
 
 

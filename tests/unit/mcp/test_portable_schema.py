@@ -42,7 +42,7 @@ class Dog(BaseModel):
 
 class Tree(BaseModel):
     size: int = 1
-    children: list["Tree"] = []
+    children: list[Tree] = []
 
 
 Pet = Annotated[Cat | Dog, Field(discriminator="kind")]

@@ -22,7 +22,7 @@ from tests.pictures import data_url, picture
 class Node(BaseModel):
     pattern: Annotated[str, Field(pattern="^data:|^$")] = ""
     at: datetime.datetime | None = None
-    children: list["Node"] = []
+    children: list[Node] = []
 
 
 def signature_of(annotation):

@@ -1,6 +1,7 @@
 """Searches with libFuzzer for frames that crash the wire decoder, guided by code coverage.
 
-    python -m tests.unit.protocol.fuzz_decoder -max_total_time=3600
+    uv run --no-project --python=3.14 --with=atheris \\
+        -m tests.unit.protocol.fuzz_decoder -max_total_time=3600
 
 Takes the options of libFuzzer. The search begins with the frames of the test vectors, and leaves a
 directory with its inputs behind. Any exception except `ProtocolError` ends the search with a

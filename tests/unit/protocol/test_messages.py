@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import json
 import os
+import platform
+import shutil
 import subprocess
 import sys
-from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
@@ -284,10 +285,15 @@ def test_greetings_of_other_protocols_are_refused(greeting: bytes, more: list[by
         decode([greeting, *more])
 
 
-@pytest.mark.skipif(find_spec("atheris") is None, reason="atheris isn't made for this machine")
+@pytest.mark.skipif(
+    (sys.platform, platform.machine()) != ("linux", "x86_64") or not shutil.which("python3.14"),
+    reason="atheris has builds only for Linux on x86-64, up to Python 3.14",
+)
 def test_libfuzzer_finds_only_refused_frames(tmp_path: Path) -> None:
+    """The protocol also runs in function images, so it works on the fuzzer's older Python."""
     options = ("-seed=1", f"-runs={case_count(50_000)}")
-    command = [sys.executable, "-m", "tests.unit.protocol.fuzz_decoder", *options]
+    uv_run = ("uv", "run", "--no-project", "--isolated", "--python=3.14", "--with=atheris==3.1.0")
+    command = [sys.executable, "-m", *uv_run, "-m", "tests.unit.protocol.fuzz_decoder", *options]
     root = str(Path(__file__).parents[3])
     done = subprocess.run(
         command,

@@ -81,9 +81,9 @@ def test_the_lowest_versions_are_the_lower_bounds_and_the_tools_keep_their_pins(
         dependencies = ["rich>=13.9,<16"]
         [project.optional-dependencies]
         postgresql = ["psycopg[binary]>=3.2.1"]
-        dev = ["funker-swarm[postgresql]", "pytest>=8", "atheris>=3; python_version < '3.14'"]
+        dev = ["funker-swarm[postgresql]", "pytest>=8"]
     """
-    constraints = "atheris==3.0.0\npygments==2.19\npytest==9.2.0\nrich==15.0.0\n"
+    constraints = "pygments==2.19\npytest==9.2.0\nrich==15.0.0\n"
     pins = workspace.lowest_versions(pyproject, constraints)
     assert pins == ["rich==13.9", "psycopg[binary]==3.2.1", "pytest==9.2.0"]
 

@@ -78,5 +78,5 @@ def _read(state: StateDirectory, path: Path) -> bytes | None:
     with state.translate_errors():
         try:
             return path.read_bytes()
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             return None

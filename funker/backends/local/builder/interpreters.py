@@ -70,5 +70,5 @@ def _probe(path: str, environ: Mapping[str, str]) -> Python | None:
         )
         *numbers, executable = output.strip().split(" ", 3)
         return Python(executable, tuple(map(int, numbers))) if numbers else None
-    except (OSError, ValueError, subprocess.SubprocessError):  # such as an inactive shim of pyenv
+    except OSError, ValueError, subprocess.SubprocessError:  # such as an inactive shim of pyenv
         return None

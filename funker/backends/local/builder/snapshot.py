@@ -275,7 +275,7 @@ def _manifest(state: StateDirectory, name: str) -> dict[str, Any]:
             )
         if not {"handler", "interpreter", "arguments", "packages"} <= manifest.keys():
             raise ValueError
-    except (OSError, ValueError, AttributeError):  # edited by hand
+    except OSError, ValueError, AttributeError:  # edited by hand
         raise _missing(state.code / name) from None
     return manifest
 

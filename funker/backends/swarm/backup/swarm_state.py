@@ -97,7 +97,7 @@ def version_specs(configs: Iterable[Mapping[str, Any]]) -> Iterator[dict[str, An
     for config in filter(is_version, configs):
         try:
             yield dict(json.loads(base64.b64decode(config["Data"]))["spec"])
-        except (ValueError, TypeError, KeyError):  # edited by hand
+        except ValueError, TypeError, KeyError:  # edited by hand
             continue
 
 

@@ -41,7 +41,7 @@ def resolve(existing: Sequence[Network], *, given: Sequence[str], saved: Sequenc
     for name in saved:
         try:
             networks.append(_overlay(existing, name))
-        except (MissingResource, NetworkUnusable):
+        except MissingResource, NetworkUnusable:
             warnings.append(
                 f"the gateway can't join the proxy network {name}, which has been removed. Create "
                 f"it and repeat `funker up`, or discard all with `--proxy-network {OFF}`"

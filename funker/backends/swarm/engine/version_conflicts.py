@@ -3,11 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TypeVar
 
 import docker.errors
-
-T = TypeVar("T")
 
 #: Each conflict means that another writer has succeeded, so this is also how many writers may
 #: compete for one object.
@@ -18,7 +15,7 @@ def is_version_conflict(error: docker.errors.APIError) -> bool:
     return "out of sequence" in str(error.explanation)
 
 
-def retry_on_conflict(read_and_write: Callable[[], T]) -> T:
+def retry_on_conflict[T](read_and_write: Callable[[], T]) -> T:
     """Call `read_and_write` again after each version conflict. Raises the last attempt's error."""
     for _ in range(_MAX_ATTEMPTS - 1):
         try:

@@ -86,7 +86,7 @@ def run_preflight(
             return wait_for_preflight(
                 engine, service, watch, fetch, stable_s=stable_s, url_check=url_check
             )
-        except (Overtaken, Unverified, UrlCheckFailed):
+        except Overtaken, Unverified, UrlCheckFailed:
             raise
         except DeployFailed as error:
             error.hint = ""  # the hint refers to the preflight's logs, which are about to go

@@ -77,7 +77,7 @@ def run_release_command(engine: Engine, desired_spec: ServiceSpec, arguments: li
         raise ReleaseCommandFailed(function, how, output_tail=output.quote()) from None
     except Overtaken:
         raise
-    except (DeployFailed, ImageMissing, NoNodeFits):  # it can't start
+    except DeployFailed, ImageMissing, NoNodeFits:  # it can't start
         services.remove(service, quietly=True)
         raise
     if task and state_of(task) == "orphaned":  # the service stays, and so does any stop

@@ -10,7 +10,6 @@ import contextlib
 import math
 import time
 from collections.abc import Callable, Sequence
-from typing import TypeVar
 
 from funker.backends.errors import (
     BackendError,
@@ -58,7 +57,6 @@ _IDLE_STOP_TIMEOUT_S = 5.0
 #: The states of a replica that has loaded its handler.
 _LOADED_STATES = ("idle", "busy")
 
-T = TypeVar("T")
 #: Pings the service's replicas, and returns the most informative pong.
 Ping = Callable[[], Pong]
 
@@ -179,7 +177,7 @@ def wait_for_tasks(
         time.sleep(POLL_INTERVAL_S)  # the swarm emits no task events
 
 
-def _with_relay(
+def _with_relay[T](
     engine: Engine,
     service: Service,
     watch: TaskWatch,
@@ -197,7 +195,7 @@ def _with_relay(
                     _require_no_failure(watch, "before it is ready", only_crashes=True)
                 with contextlib.closing(open_relay(engine, service)) as relay:
                     return wait(lambda: relay.ping(name))
-        except (DeployFailed, NoNodeFits):
+        except DeployFailed, NoNodeFits:
             raise
         except NetworkUnusable as error:  # a retry wouldn't help
             raise Unverified(watch.name, error.message, hint=error.hint) from error

@@ -111,7 +111,7 @@ class Services:
         )
         if name in matches:
             raise NotAFunction(name, [name])
-        if matches and name not in map(lookup.short, stacks, stacks.values()):
+        if matches and name not in map(lookup.short, stacks, stacks.values(), strict=True):
             raise NotAFunction(name, matches)
         return functions[lookup.resolve_name(name, stacks)]
 
@@ -463,7 +463,7 @@ class Services:
                 tasks = self.tasks(service) if wait else []
                 alive = [task["ID"] for task in tasks if state_of(task) not in TERMINAL_STATES]
                 self._engine.api.remove_service(service["ID"])
-            except (Removed, docker.errors.NotFound):  # another client has removed it
+            except Removed, docker.errors.NotFound:  # another client has removed it
                 return
 
             def count_alive() -> int:

@@ -13,7 +13,6 @@ from __future__ import annotations
 import ipaddress
 import re
 from collections.abc import Callable, Collection, Iterator, Sequence
-from typing import TypeVar
 
 import docker.errors
 
@@ -42,8 +41,6 @@ DEFAULT_MTU = 1500
 _VXLAN_OPTION = "com.docker.network.driver.overlay.vxlanid_list"
 #: Alternative subnets to suggest when the requested one overlaps with another.
 _CANDIDATE_SUBNETS = [f"10.{second}.0.0/16" for second in (*range(213, 255), *range(100, 213))]
-
-T = TypeVar("T")
 
 
 def network_names(engine: Engine) -> dict[str, str]:
@@ -87,7 +84,7 @@ class NetworkGone(NetworkUnusable):
         self.network_id = network_id
 
 
-def retry_without_removed_networks(attempt: Callable[[Collection[str]], T]) -> T:
+def retry_without_removed_networks[T](attempt: Callable[[Collection[str]], T]) -> T:
     """Call `attempt` with the IDs of removed networks, retrying for each new `NetworkGone`."""
     removed_networks: set[str] = set()
     while True:

@@ -183,7 +183,7 @@ def stop_settings(spec: ServiceSpec) -> FunctionSettings:
     }
     port = read_port(spec.get("Labels") or {})
     return FunctionSettings.model_construct(
-        **durations | {"isolation": isolation_of(spec)}, port=port, env=variables_of(spec)
+        **durations, isolation=isolation_of(spec), port=port, env=variables_of(spec)
     )
 
 

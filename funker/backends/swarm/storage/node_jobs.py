@@ -41,7 +41,7 @@ def run(
     output = run_on_nodes(engine, NAME, container, [node], labels=labels).get(node["ID"], "")
     try:
         return dict(json.loads(output))
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         reason = output or "its container didn't start"
         raise BackendError(f"{NAME} has failed on {hostname(node)}: {reason}") from None
 

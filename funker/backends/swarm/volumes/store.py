@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import functools
 from collections.abc import Callable, Mapping
-from typing import TypeVar
 
 from funker.backends.errors import BackendError
 from funker.backends.labelled_store import Revisions
@@ -16,8 +15,6 @@ from funker.backends.swarm.services.exclusion_label import HOME_PREFIX
 from funker.backends.swarm.services.store import SwarmStore
 from funker.backends.swarm.volumes.record import Move, Record, VolumeRecord, key_of
 from funker.backends.swarm.volumes.rule import Homes, Stamps
-
-R = TypeVar("R", bound=Record)
 
 #: The labels of the configs.
 VOLUME_LABEL = "funker.volume"
@@ -38,7 +35,7 @@ def moves(engine: Engine) -> list[Move]:
     return [*_read(engine, Move, MOVE_LABEL).values()]
 
 
-def save(engine: Engine, record: R, **changes: object) -> R | None:
+def save[R: Record](engine: Engine, record: R, **changes: object) -> R | None:
     """Store and return the record's next revision. None if the stored one is another by now."""
     revisions = _revisions(engine, record)
     if max(revisions.read(), default=0) != record.revision:
@@ -86,7 +83,7 @@ def write_labels(engine: Engine, homes: Homes, stamps: Stamps) -> None:
             node_labels.update(engine, node["ID"], functools.partial(corrected, node, None))
 
 
-def _read(engine: Engine, model: type[R], label: str) -> dict[str, R]:
+def _read[R: Record](engine: Engine, model: type[R], label: str) -> dict[str, R]:
     records = []
     for item in SwarmStore(engine).items("config", label):
         with contextlib.suppress(ValueError):  # its labels and constraints stay as they are

@@ -48,7 +48,7 @@ def _path_item(function: Function, components: Components) -> dict[str, Any]:
     signature = signatures.read({signatures.LABEL: function.label})
     try:
         item = path_item(function.name, signature, components)
-    except (AttributeError, LookupError, TypeError, RecursionError):  # must not hide the others
+    except AttributeError, LookupError, TypeError, RecursionError:  # must not hide the others
         unknown = signatures.Signature("Funker can't read this function's schema.")
         item = path_item(function.name, unknown, components)
     if function.is_public:

@@ -57,7 +57,7 @@ def _responses(function: str, signature: Signature, components: Components) -> d
         "bytes": {BYTES: {"schema": FILE}},
     }.get(signature.result_kind, ANY_RESPONSE)
     # Any handler can return an error page of its own.
-    error_content = ERROR_CONTENT | {"*/*": {"schema": {}}}
+    error_content: dict[str, Any] = ERROR_CONTENT | {"*/*": {"schema": {}}}
     errors = {
         status: {"description": text, "content": error_content} for status, text in _ERRORS.items()
     }

@@ -37,7 +37,7 @@ def read_groups(body: bytes) -> dict[str, str]:
         fields = json.loads(extension)
         if fields["version"] == 1 and all(map(_is_group, fields["groups"])):
             return dict(zip(names.split("\n"), fields["groups"], strict=True))
-    except (ValueError, LookupError, TypeError, RecursionError):
+    except ValueError, LookupError, TypeError, RecursionError:
         pass
     return {}
 

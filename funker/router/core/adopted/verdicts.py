@@ -38,7 +38,7 @@ class Verdicts:
         try:
             by_service = json.loads(report.body or b"{}")
             verdicts = {name: Verdict.from_json(fields) for name, fields in by_service.items()}
-        except (ValueError, TypeError, AttributeError, RecursionError):
+        except ValueError, TypeError, AttributeError, RecursionError:
             return  # without verdicts, no service falls asleep
         for name, verdict in verdicts.items():
             previous = self._latest.get((name, report.proxy))

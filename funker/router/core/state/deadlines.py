@@ -9,15 +9,12 @@ from __future__ import annotations
 import heapq
 import itertools
 from collections.abc import Hashable, Iterator
-from typing import Generic, TypeVar
 
 #: Extra cancelled entries to tolerate, so that a small heap isn't rebuilt constantly.
 REBUILD_SLACK_ENTRIES = 1024
 
-Item = TypeVar("Item", bound=Hashable)
 
-
-class Deadlines(Generic[Item]):
+class Deadlines[Item: Hashable]:
     """At most one deadline for each item. Times are seconds on a monotonic clock."""
 
     def __init__(self) -> None:

@@ -14,11 +14,9 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Iterator
 from itertools import islice, takewhile
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from funker.protocol.errors import QueueFull
-
-Item = TypeVar("Item")
 
 
 class Limits(NamedTuple):
@@ -44,7 +42,7 @@ class Budget:
         self.used = 0
 
 
-class Queue(Generic[Item]):
+class Queue[Item]:
     """An ordered queue of items with ids. `limit` bounds their number, and `budget` their size."""
 
     def __init__(self, *, limit: int, budget: Budget) -> None:

@@ -7,10 +7,10 @@ copy, because one unknown option makes Traefik reject the provider's whole docum
 from __future__ import annotations
 
 from enum import Enum
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 #: Like `(3, 7, 1)`. A shorter one, like `(3,)`, stands for its latest release.
-Version: TypeAlias = tuple[int, ...]
+type Version = tuple[int, ...]
 
 
 class Scalar(Enum):
@@ -66,7 +66,7 @@ class Since(NamedTuple):
         return version >= first[: len(version)]
 
 
-Kind: TypeAlias = Scalar | Section | MapOf | ListOf | Untyped | Since
+type Kind = Scalar | Section | MapOf | ListOf | Untyped | Since
 
 TEXT = Scalar.TEXT
 BOOLEAN = Scalar.BOOLEAN

@@ -26,9 +26,9 @@ def raw_annotations(function: Any) -> dict[str, Any]:
     try:
         return function.__annotations__  # type: ignore[no-any-return]
     except NameError:  # Python 3.14 evaluates them here, and some names are type-only imports
-        from annotationlib import Format, get_annotations  # type: ignore[import-not-found]
+        from annotationlib import Format, get_annotations
 
-        return get_annotations(function, format=Format.STRING)  # type: ignore[no-any-return]
+        return get_annotations(function, format=Format.STRING)
 
 
 def is_file(annotation: Any) -> bool:

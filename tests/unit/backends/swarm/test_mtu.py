@@ -10,6 +10,7 @@ import pytest
 
 from funker import __version__, packaged
 from funker.backends.errors import BackendError, NetworkUnusable
+from funker.backends.installation_format import FORMAT
 from funker.backends.swarm import pull_watch, temporary_service
 from funker.backends.swarm.backend import Swarm
 from funker.backends.swarm.backup import importer
@@ -322,6 +323,7 @@ def test_up_asks_before_it_stops_services(
 ):
     calls = []
     monkeypatch.setattr(Swarm, "up", lambda *_, **__: calls.append("up") or ["changed"])
+    monkeypatch.setattr(Swarm, "stored_format", lambda _: FORMAT)
     if is_interrupted:
         interrupt_change(in_use.engine)
     if answer:
@@ -329,5 +331,5 @@ def test_up_asks_before_it_stops_services(
         for stream in (sys.stdin, sys.stderr):
             monkeypatch.setattr(stream, "isatty", lambda: True)
     actual_status, errors = run(f"up {options}")
-    assert (actual_status, calls) == (status, [] if status else ["up"])
+    assert (actual_status, calls) == (status, [] if status else ["up"]), errors
     assert ("stop anchor, db, reconciler meanwhile" in errors) == bool(status or answer)

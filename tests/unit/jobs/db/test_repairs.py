@@ -161,19 +161,19 @@ def test_nothing_that_this_release_writes_needs_a_repair(store, job, store_locat
     with store.transaction() as connection:
         for repair in job_store._REPAIRS:
             query = f"SELECT count(*) FROM {repair.table} WHERE {repair.condition}"
-            assert connection.scalar(sa.text(query)) == 0, repair.index
+            assert connection.scalar(sa.text(query)) == 0, repair.index_name
     before = all_rows(store)
     start(store_location)
     assert all_rows(store) == before
 
 
-@pytest.mark.parametrize("repair", job_store._REPAIRS, ids=lambda repair: repair.index)
+@pytest.mark.parametrize("repair", job_store._REPAIRS, ids=lambda repair: repair.index_name)
 def test_a_start_finds_the_rows_to_repair_without_reading_the_table(store, repair):
     explain = "EXPLAIN" if store.is_shared else "EXPLAIN QUERY PLAN"
     query = f"{explain} SELECT {repair.job} FROM {repair.table} WHERE {repair.condition} LIMIT 1"
     with store.transaction() as connection:
         schema.migrate(connection, "the store")
-        assert repair.index in str(connection.execute(sa.text(query)).all())
+        assert repair.index_name in str(connection.execute(sa.text(query)).all())
 
 
 def test_a_start_that_is_interrupted_leaves_the_repairs_to_the_next(store, job, store_location):

@@ -93,7 +93,7 @@ def test_a_type_error_within_the_handler_is_its_own_fault(handler):
     assert "invalid_arguments" not in report_of(handler, b'{"x": 1}')
 
 
-def echo(a: str, b: "str | None", c: Annotated[str, "code"], d: list[str], e: int, f):
+def echo(a: str, b: str | None, c: Annotated[str, "code"], d: list[str], e: int, f):
     return [a, b, c, d, e, f]
 
 

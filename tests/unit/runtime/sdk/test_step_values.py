@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, date, datetime, time, timedelta, timezone, tzinfo
 from decimal import Decimal
 from pathlib import Path
-from typing import Any, Generic, TypeVar
+from typing import Any
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
@@ -26,7 +26,6 @@ from funker.client.call_encoding import decode_value, encode_value
 from funker_runtime.sdk import step_values
 from funker_runtime.sdk.step_values import STEP_VALUE, ValueCodecError, decode, encode
 
-T = TypeVar("T")
 DAY = date(2026, 1, 2)
 
 
@@ -62,7 +61,7 @@ class Price:
 
 
 @dataclass
-class Box(Generic[T]):
+class Box[T]:
     content: T
 
     @dataclass
@@ -108,7 +107,7 @@ class Owner(BaseModel):
         self._visits += 1
 
 
-class Page(BaseModel, Generic[T]):
+class Page[T](BaseModel):
     items: list[T]
 
 

@@ -69,8 +69,10 @@ def test_a_freed_slot_of_a_replica_out_of_the_rotation_is_not_offered(replicas, 
     replica = join(replicas, slots=2, free=2)
     if reason == "ejected":
         replicas.set_ejected(replica, is_ejected=True)
+    elif reason == "refused":
+        replicas.refuse(replica, "its key is unknown")
     else:
-        (replicas.drain if reason == "draining" else replicas.refuse)(replica)
+        replicas.drain(replica)
     replicas.free_slot(replica)
     assert (replicas.make_available(replica), replica.pool.free) == (False, {})
     assert replica.pool.serving(10) == ([replica] if reason == "ejected" else [])
