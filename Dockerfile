@@ -8,6 +8,8 @@
 ARG BASE=python:3.15-slim
 FROM ${BASE}
 USER root
+RUN python3 -c 'import sys; sys.exit(sys.version_info < (3, 15) and \
+    "the controller needs Python 3.15: run funker up with --base python:3.15-slim")'
 # Debian's Python installs packages only with PIP_BREAK_SYSTEM_PACKAGES.
 ENV PYTHONUNBUFFERED=1 PIP_BREAK_SYSTEM_PACKAGES=1 PIP_ROOT_USER_ACTION=ignore \
     PYTHONPATH=/opt/funker:/opt/funker/runtime/python

@@ -37,12 +37,18 @@ jobs:
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0  # the upgrade tests unpack earlier releases
-      # The tests install Traefik and SeaweedFS with it. sudo wouldn't find it elsewhere.
+      - uses: actions/setup-python@v5
+        with:
+          python-version-file: .python-version
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 26
+      # The tests install Traefik, SeaweedFS and the lab's Python with it.
       - uses: mamba-org/setup-micromamba@v2
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
-      - run: sudo --preserve-env=CI scripts/test release "$JOB"
+      - run: sudo --preserve-env=CI env "PATH=$PATH" scripts/test release "$JOB"
       # The job ran as root, and the upload fails on a directory that it can't read.
       - if: always()
         run: if [ -d build ]; then sudo chown -R "$(id -u):$(id -g)" build; fi

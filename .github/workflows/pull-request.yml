@@ -1,4 +1,4 @@
-# Checks each pull request: as CI does, and with the quick tier on each supported Python.
+# Checks each pull request: as CI does, and with the quick tier as an ordinary user.
 name: Pull request
 on:
   pull_request:
@@ -18,27 +18,30 @@ jobs:
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0  # the upgrade tests unpack earlier releases
-      # The tests install Traefik and SeaweedFS with it. sudo wouldn't find it elsewhere.
+      - uses: actions/setup-python@v5
+        with:
+          python-version-file: .python-version
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 26
+      # The tests install Traefik, SeaweedFS and the lab's Python with it.
       - uses: mamba-org/setup-micromamba@v2
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
-      - run: sudo --preserve-env=CI scripts/test ci --rerun "$RUNNER_TEMP/flaky"
+      - run: sudo --preserve-env=CI env "PATH=$PATH" scripts/test ci --rerun "$RUNNER_TEMP/flaky"
 
   quick:
-    strategy:
-      fail-fast: false
-      matrix:
-        python: ["3.11", "3.12", "3.13", "3.14"]
     runs-on: ubuntu-24.04
     timeout-minutes: 30
-    env:
-      FUNKER_VENV_PYTHON: python${{ matrix.python }}
     steps:
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0  # the upgrade tests unpack earlier releases
       - uses: actions/setup-python@v5
         with:
-          python-version: ${{ matrix.python }}
+          python-version-file: .python-version
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 26
       - run: scripts/test

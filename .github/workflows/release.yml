@@ -25,6 +25,9 @@ jobs:
       packages: write
     steps:
       - uses: actions/checkout@v4
+      - uses: actions/setup-python@v5
+        with:
+          python-version-file: .python-version
       - run: docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<< "$TOKEN"
       - run: docker swarm init --advertise-addr 127.0.0.1
       - run: scripts/release image "$GITHUB_REF_NAME" "$REPOSITORY"
@@ -37,6 +40,9 @@ jobs:
       packages: write
     steps:
       - uses: actions/checkout@v4
+      - uses: actions/setup-python@v5
+        with:
+          python-version-file: .python-version
       - run: docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<< "$TOKEN"
       - run: docker swarm init --advertise-addr 127.0.0.1
       - run: scripts/release package "$GITHUB_REF_NAME" "$REPOSITORY" amd64 arm64 --source-url "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY"

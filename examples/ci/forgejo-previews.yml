@@ -3,7 +3,7 @@
 #
 # FUNKER_PREVIEW_KEY is a secret of the repository: the file of a key for `funker.fleet:preview`.
 # REGISTRY_TOKEN is another: a token that may write packages. FUNKER_PACKAGE is a variable: where pip
-# finds Funker. The runner's image needs Python 3.11 or later, and Docker.
+# finds Funker. The runner's image needs Docker.
 on:
   pull_request:
     types: [opened, reopened, synchronize, closed]
@@ -26,6 +26,9 @@ jobs:
       TOKEN: ${{ secrets.REGISTRY_TOKEN }}
     steps:
       - uses: actions/checkout@v4
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.15"
       - run: pip install "$FUNKER_PACKAGE"
       - run: echo "$TOKEN" | docker login --username "$GITHUB_ACTOR" --password-stdin "${FUNKER_REGISTRY%%/*}"
       - run: |
@@ -43,6 +46,9 @@ jobs:
     if: github.event.action == 'closed' && github.event.pull_request.head.repo.full_name == github.repository
     runs-on: ubuntu-latest
     steps:
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.15"
       - run: pip install "$FUNKER_PACKAGE"
       - run: |
           (umask 077; echo "$FUNKER_KEY" > "$RUNNER_TEMP/funker.key")

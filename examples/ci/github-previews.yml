@@ -32,6 +32,9 @@ jobs:
       TOKEN: ${{ github.token }}
     steps:
       - uses: actions/checkout@v4
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.15"
       - run: pip install "$FUNKER_PACKAGE"
       - run: echo "$TOKEN" | docker login --username "$GITHUB_ACTOR" --password-stdin "${FUNKER_REGISTRY%%/*}"
       - run: |
@@ -45,6 +48,9 @@ jobs:
     runs-on: ubuntu-latest
     permissions: {}
     steps:
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.15"
       - run: pip install "$FUNKER_PACKAGE"
       - run: |
           (umask 077; echo "$FUNKER_KEY" > "$RUNNER_TEMP/funker.key")

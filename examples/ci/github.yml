@@ -24,6 +24,9 @@ jobs:
       TOKEN: ${{ github.token }}
     steps:
       - uses: actions/checkout@v4
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.15"
       - run: pip install "$FUNKER_PACKAGE"
       - run: echo "$TOKEN" | docker login --username "$GITHUB_ACTOR" --password-stdin "${FUNKER_REGISTRY%%/*}"
       - run: |

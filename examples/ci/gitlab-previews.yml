@@ -4,12 +4,12 @@
 # Don't protect this variable, but protect the key that deploys production. That isn't enough:
 # these jobs can push production's images unless you protect those, too. See README.md.
 .funker:
-  image: docker:28-cli
+  image: python:3.15-alpine
   # One job at a time. They run in order only with the process mode `oldest_first`: see README.md.
   resource_group: preview-$CI_MERGE_REQUEST_IID
   before_script:
-    - apk add --no-cache git py3-pip
-    - pip install --break-system-packages "$FUNKER_PACKAGE"
+    - apk add --no-cache git docker-cli docker-cli-buildx
+    - pip install "$FUNKER_PACKAGE"
 
 deploy-preview:
   extends: .funker

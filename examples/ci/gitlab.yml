@@ -6,7 +6,7 @@
 # Set the resource group's process mode to `oldest_first`, and protect the container repositories:
 # see README.md.
 deploy:
-  image: docker:28-cli
+  image: python:3.15-alpine
   services: [docker:28-dind]
   resource_group: deploy-functions
   environment: production  # lets GitLab skip outdated deployment jobs
@@ -20,8 +20,8 @@ deploy:
     DOCKER_TLS_VERIFY: "1"
     DOCKER_CERT_PATH: /certs/client
   before_script:
-    - apk add --no-cache git py3-pip
-    - pip install --break-system-packages "$FUNKER_PACKAGE"
+    - apk add --no-cache git docker-cli docker-cli-buildx
+    - pip install "$FUNKER_PACKAGE"
   script:
     - echo "$CI_REGISTRY_PASSWORD" | docker login --username "$CI_REGISTRY_USER" --password-stdin "$CI_REGISTRY"
     - funker deploy --key "$FUNKER_KEY"

@@ -7,7 +7,7 @@ import functools
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from funker.spec.parse.python_syntax import last_name, parse_expression
+from funker.spec.parse.python_syntax import last_name
 
 Schema = dict[str, Any]
 #: Schemas of the classes and type aliases that a module defines, by name.
@@ -56,7 +56,7 @@ _RESOLUTION_PASSES = 4
 def of_annotation(annotation: str, types: Types) -> Schema:
     """Return the schema for the source text of an annotation. {} accepts any value."""
     try:
-        return _of_node(parse_expression(annotation), types)
+        return _of_node(ast.parse(annotation, mode="eval").body, types)
     except SyntaxError, ValueError, IndexError, RecursionError:
         return {}
 

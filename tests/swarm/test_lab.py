@@ -118,19 +118,18 @@ def test_a_run_stops_a_lab_that_its_tests_have_left(separate_lab: Lab, engine, m
 def test_a_missing_package_gives_a_non_root_user_the_install_command(
     engine: docker.DockerClient,
 ) -> None:
-    # The engine's mount namespace is a Debian with Python, but without the package python3-venv.
-    engines = Lab(require_lab(engine)).state["engines"]
-    assert isinstance(engines, dict)
-    in_namespace = ["nsenter", f"--mount=/proc/{engines['1']['pid']}/ns/mnt"]
+    require_lab(engine)  # so we are root
     user = ["setpriv", "--reuid=nobody", "--regid=nogroup", "--clear-groups"]
     with tempfile.TemporaryDirectory(prefix="funker-", dir="/tmp") as clone:
-        for path in ("scripts", "pyproject.toml", "constraints.txt"):
+        for path in ("scripts", "pyproject.toml", "constraints.txt", ".python-version"):
             Path(clone, path).parent.mkdir(parents=True, exist_ok=True)
             run("cp", "-r", str(ROOT / path), f"{clone}/{path}")
+        # Debian's Python has no such module without the package for virtual environments.
+        Path(clone, "ensurepip.py").write_text("raise ImportError")
         run("chown", "-R", "nobody:", clone)
         done = subprocess.run(
-            [*in_namespace, *user, f"{clone}/scripts/demo", "--local"],
-            env={"PATH": "/usr/bin:/bin"},
+            [*user, f"{clone}/scripts/demo", "--local"],
+            env={"PATH": "/usr/local/bin:/usr/bin:/bin", "PYTHONPATH": clone},
             capture_output=True,
             text=True,
             check=False,
@@ -138,6 +137,6 @@ def test_a_missing_package_gives_a_non_root_user_the_install_command(
 
     assert done.returncode == 3
     assert done.stderr.splitlines() == [
-        "lab: error: missing here: python3-venv, and only root may install it",
-        "lab: hint: run `sudo apt-get install python3-venv`, and this again",
+        "lab: error: missing here: python3.15-venv, and only root may install it",
+        "lab: hint: run `sudo apt-get install python3.15-venv`, and this again",
     ]

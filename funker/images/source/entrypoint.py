@@ -24,7 +24,6 @@ from typing import Literal
 
 from funker.images.errors import SourceError
 from funker.images.languages.programs import LANGUAGES, PROGRAM, detect_other_language
-from funker.spec.parse.python_syntax import parse_module
 
 #: `MODULE:CALLABLE`: the function `handle` in the module `handler`.
 DEFAULT_HANDLER = "handler:handle"
@@ -140,7 +139,7 @@ def parse_command(text: str) -> tuple[str, ...]:
 def subscriptions(text: bytes) -> list[str]:
     """Return the literal event patterns in a Python module's `subscriber` decorators."""
     try:
-        tree = parse_module(text)
+        tree = ast.parse(text)
     except SyntaxError, ValueError:  # the build reports errors
         return []
     decorators = (

@@ -16,7 +16,6 @@ from funker.images.source.decorators import (
 )
 from funker.images.source.python_modules import parse_file
 from funker.images.source.typed_usage import has_typed_result, is_typed
-from funker.spec.parse.python_syntax import parse_module
 from funker.spec.parse.values import SpecError
 from funker.spec.signature import BODY_ANNOTATIONS, FILE_ANNOTATIONS, Parameter, Signature
 from funker.spec.signature_schema import module_types
@@ -53,7 +52,7 @@ def signature_of(source: Source | None, config: FunctionConfig) -> Signature:
         )
     if config.parameters:
         try:
-            (stub,) = parse_module(f"def handle(*, {', '.join(config.parameters)}): ...").body
+            (stub,) = ast.parse(f"def handle(*, {', '.join(config.parameters)}): ...").body
         except SyntaxError, ValueError:
             hint = "Write each as in Python: `city: str`, `days: int = 3`."
             raise SpecError("parameter", f"can't read {[*config.parameters]}", hint=hint) from None

@@ -6,8 +6,6 @@ import ast
 from pathlib import PurePosixPath
 from typing import TYPE_CHECKING
 
-from funker.spec.parse.python_syntax import parse_module
-
 if TYPE_CHECKING:
     from funker.images.source.reader import Source
 
@@ -16,9 +14,9 @@ def parse_file(source: Source, path: str | None) -> ast.Module:
     """Parse one of the source's files. A missing or invalid file gives an empty module."""
     file = next((candidate for candidate in source.files if candidate.path == path), None)
     try:
-        return parse_module(file.location.read_bytes() if file else "")
+        return ast.parse(file.location.read_bytes() if file else "")
     except SyntaxError, ValueError:  # may be newer syntax; the build reports real errors
-        return parse_module("")
+        return ast.parse("")
 
 
 def imported_file(source: Source, importer: str, module_name: str, level: int) -> str | None:

@@ -423,8 +423,6 @@ def check_syntax(source: Source) -> None:
         is_encoding = any(text in exc.msg for text in _ENCODING_ERRORS)
         hint = _ENCODING_HINT if is_encoding else ""
         raise SourceError(f"{position}: {exc.msg}{line}", hint=hint) from exc
-    except ValueError as exc:  # a NUL byte, before Python 3.12
-        raise SourceError(f"{display_path}: {exc}", hint=_ENCODING_HINT) from exc
 
 
 def _check_line_ends(source: Source) -> None:

@@ -4,15 +4,13 @@ from __future__ import annotations
 
 import ast
 
-from funker.spec.parse.python_syntax import parse_module
-
 
 def uses_typed(code: bytes) -> bool:
     """Whether a module refers to `funker.typed` anywhere."""
     if b"typed" not in code or b"funker" not in code:
         return False
     try:
-        module = parse_module(code)
+        module = ast.parse(code)
     except SyntaxError, ValueError:  # may be newer syntax; the build reports real errors
         return b"funker.typed" in code
     return _refers_to_typed(module, module)

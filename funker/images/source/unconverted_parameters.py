@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from funker.images.source.handler_arguments import with_defaults
 from funker.images.source.python_modules import imported_file, parse_file
 from funker.images.source.typed_usage import is_typed
-from funker.spec.parse.python_syntax import last_name, parse_expression
+from funker.spec.parse.python_syntax import last_name
 
 if TYPE_CHECKING:
     from funker.images.source.reader import Source
@@ -77,7 +77,7 @@ class _Types:
         match annotation:
             case ast.Constant(str(text)):
                 with contextlib.suppress(SyntaxError, ValueError):
-                    return self.needs_conversion(parse_expression(text))
+                    return self.needs_conversion(ast.parse(text, mode="eval").body)
             case ast.BinOp(left, _, right):
                 return self.needs_conversion(left) or self.needs_conversion(right)
             case ast.Subscript(generic, inner) if last_name(generic) != "Literal":

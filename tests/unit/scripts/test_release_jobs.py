@@ -104,7 +104,10 @@ def test_each_step_of_a_release_waits_for_the_nightly_jobs():
     }
 
 
-def test_pull_requests_are_tested_on_each_python_that_the_package_names():
-    classifiers = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["classifiers"]
-    versions = re.findall(r"Python :: (3\.\d+)", "\n".join(classifiers))
-    assert workflow("pull-request.yml")["jobs"]["quick"]["strategy"]["matrix"]["python"] == versions
+def test_the_package_the_controller_s_image_and_the_scripts_name_the_same_python():
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    assert project["requires-python"] == f">={workspace.PYTHON}"
+    assert re.findall(r"Python :: (3\.\d+)", "\n".join(project["classifiers"])) == [
+        workspace.PYTHON
+    ]
+    assert f"ARG BASE=python:{workspace.PYTHON}-slim\n" in (ROOT / "Dockerfile").read_text()

@@ -199,7 +199,7 @@ def _make_environment(
         venv.parent,
         _clean_environ(environ),
         "can't create a virtual environment",
-        "The Python that runs Funker needs the venv module (on Debian: python3-venv).",
+        "The Python that runs Funker needs the venv module (on Debian: python3.15-venv).",
     )
     (_site_packages(venv) / "funker.pth").write_text(_FIND_RUNTIME)
 
