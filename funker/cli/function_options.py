@@ -56,12 +56,19 @@ class FunctionOptions:
         """
         from funker.spec.parse.masking import exported_values_in
         from funker.spec.parse.templates import with_values_as_text
+        from funker.spec.parse.unset_variables import problem_of
+        from funker.spec.parse.values import SpecError
         from funker.spec.replica_env import parse_env, parse_env_file
 
         variables: dict[str, str] = {}
         for file in self.values.get("env_file", ()):
             variables |= parse_env_file(file, warn=output.warn)
-        for name, value in parse_env(self.values.get("env", ()), warn=output.warn).items():
+        items = self.values.get("env", ())
+        given = parse_env(items)
+        if unset := [name for name in items if "=" not in name and name not in given]:
+            hint = f"Set it, or write `--env {unset[0]}=` for an empty value."
+            raise SpecError("env", problem_of(unset), hint=hint)
+        for name, value in given.items():
             variables[name] = with_values_as_text(value, exported_values_in(value, os.environ))
         return variables
 

@@ -92,6 +92,7 @@ def select_functions(
     is_strict: bool = False,
     project_flag: str = "",
     may_ask: bool = True,
+    needs_variables: bool = True,
     kept: Callable[[str], Mapping[str, Any]] | None = None,
     warn: Callable[[str], object] = output.warn,
     note: Callable[[str], object] = output.note,
@@ -102,15 +103,19 @@ def select_functions(
     `is_strict` is set, a source outside of the project is only a warning. `project_flag` names an
     option that is an error without a project. `kept` returns a single function's earlier settings,
     given its name. With `may_ask`, a terminal is asked for what an environment's entry lacks.
+    Without `needs_variables`, unset variables are left for the caller to refuse.
 
     From here on, messages mask the functions' values that came from variables.
     """
     from funker.project import origins
+    from funker.project.reader import require_variables
     from funker.spec.parse.masking import hidden
 
     request = request._replace(flags=origins.marked_flags(request.flags, os.environ))
     select = partial(_select, request, kept, warn, is_strict=is_strict, project_flag=project_flag)
     selection = with_complete_entries(select, may_ask=may_ask)
+    if needs_variables:
+        require_variables(selection.functions)
     values: list[str] = []
     for function in selection.functions:
         secrets = [hidden(content.secret_variable) for content in function.contents.values()]

@@ -288,8 +288,6 @@ def finish_function(planned: BuildPlan, attrs: Mapping[str, Any], *, docker: Doc
     problem = custom_image_problem(config, planned.runtime, source)
     if problem is not None:
         raise BuildError(f"{source.dockerfile_path}: {problem[0]}", hint=problem[1])
-    if config.get("Volumes"):
-        report_warning(f"VOLUME {' '.join(config['Volumes'])} creates a volume for every call")
     finish = finish_dockerfile(
         user=config.get("User") or "",
         handler=source.handler,

@@ -17,6 +17,7 @@ from funker.spec.content import LINE_BREAK_WARNING, MAX_CONTENT_BYTES, Kind, has
 from funker.spec.parse.dotenv import Truncated
 from funker.spec.parse.masking import hidden_values
 from funker.spec.parse.text_files import read_text
+from funker.spec.parse.unset_variables import hint_for, problem_of, unset_names
 from funker.spec.parse.values import SpecError
 from funker.util.redaction import MIN_DISTINCT_CHARS
 
@@ -66,6 +67,7 @@ class Content(NamedTuple):
 
     def read(self) -> bytes:
         """Return the content. Raises `FileError`."""
+        self.document.require_variables(self.path)
         limit = MAX_CONTENT_BYTES[self.kind]
         if "environment" in self.origin:
             variable = self._name("environment")
@@ -74,6 +76,8 @@ class Content(NamedTuple):
                 hint = "Set the variable, or use a `file`."
                 raise self.document.error_at(error_path, f"{variable} isn't set", hint=hint)
             value = self.environ[variable]
+            if names := unset_names([value]):
+                raise self.document.error_at(error_path, problem_of(names), hint=hint_for(names))
             if self.kind == "secret" and isinstance(value, Truncated):
                 raise self.document.error_at(error_path, value.problem, hint=value.hint)
             content = os.fsencode(value)

@@ -19,7 +19,8 @@ from funker.project.merge import ITEM_TYPES, Fields, merged
 from funker.protocol.key_permissions import covers, preview_grants
 from funker.spec import Config, FunctionConfig, Mount, Network, Secret, SpecError
 from funker.spec.parse.build_options import ARGS_FIELD, KEYED_LISTS, SECRETS_FIELD
-from funker.spec.parse.masking import hidden_values
+from funker.spec.parse.masking import hidden, hidden_values
+from funker.spec.parse.unset_variables import Incomplete
 from funker.spec.route import split_list
 
 #: A command is a resource if `${NAME}` has put a value into it, such as a database's URL.
@@ -142,7 +143,8 @@ def with_own_volumes(
     for item, mount in _attachments(settings, "mounts"):
         if mount.is_named and mount.source in taken:
             # Without the driver's options, which would lead to the same data.
-            own = {"source": mount.source + suffix, "target": mount.target}
+            unset = [value for value in hidden_values(item) if isinstance(value, Incomplete)]
+            own = {"source": hidden(mount.source + suffix, unset), "target": mount.target}
             mounts.append(own | ({"read_only": True} if mount.read_only else {}))
         else:
             mounts.append(item)

@@ -25,7 +25,7 @@ import json
 import os
 import re
 import time
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Annotated, Any, Literal, NamedTuple
@@ -58,10 +58,11 @@ from funker.spec.export import with_implied_defaults
 from funker.spec.labels import is_internal_label
 from funker.spec.parse.build_options import SECRETS_FIELD
 from funker.spec.parse.dotenv import parse_dotenv
-from funker.spec.parse.interpolation import escape_variable, interpolate_variables
+from funker.spec.parse.interpolation import escape_variable
 from funker.spec.parse.masking import Hidden, hidden, hidden_values, interpolate_hidden, map_texts
 from funker.spec.parse.templates import as_text, with_values_as_text
 from funker.spec.parse.text_files import MAX_SETTINGS_BYTES, read_text
+from funker.spec.parse.unset_variables import hint_for, incomplete, problem_of, unset_names
 from funker.spec.parse.values import MAX_TTL_S, as_texts, check_name, parse_duration
 from funker.spec.policies.schedule import join_schedules
 from funker.spec.route import Address
@@ -74,6 +75,8 @@ _HAS_DEFAULT = re.compile(r"\$\{\w+:?[-+]")
 FILES = ("funker.yaml", "funker.yml")
 #: The keys of a copy's entry that name resources of production.
 _NAME_LISTS = ("inherit", "drop")
+#: The settings that name files. They can't be resolved without their variables.
+_PATH_FIELDS = ("source", "dockerfile", "env_file", SECRETS_FIELD)
 
 #: The settings that are nested mappings, each with its type.
 _SECTIONS: dict[str, type[Value]] = {
@@ -178,7 +181,7 @@ class Project(NamedTuple):
     #: Functions of the file that this environment uses from production.
     shared: tuple[str, ...]
     functions: tuple[DesiredFunction, ...]
-    #: Problems that aren't errors, such as variables that aren't set.
+    #: Problems that aren't errors.
     warnings: tuple[str, ...]
     #: The content of the functions' environment label. None if the environment has no suffix.
     environment: EnvironmentLabel | None = None
@@ -244,6 +247,21 @@ class Project(NamedTuple):
         return tuple(function for function in self.functions if not names or function.key in keys)
 
 
+def require_variables(functions: Iterable[DesiredFunction]) -> None:
+    """Raise `FileError` that names each unset variable which the functions' settings use."""
+    messages: list[str] = []
+    lacking: list[str] = []
+    for function in functions:
+        for field, value in function.settings.items():
+            if names := unset_names(hidden_values(value)):
+                messages.append(function.locate(SpecError(field, problem_of(names))).message)
+                lacking += names
+    if messages:
+        raise FileError(
+            "\n".join(dict.fromkeys(messages)), hint=hint_for([*dict.fromkeys(lacking)])
+        )
+
+
 def find(start: Path) -> Path | None:
     """Return the project file in a directory or its nearest ancestor, or None."""
     for directory in (start, *start.absolute().parents):
@@ -277,7 +295,7 @@ def read_function(
         document, variables = _open(file, environ)
         layers.append(_Layer(document, ()))
         own = layers[0].settings(variables)
-        for warning in _warnings(document, variables):
+        for warning in document.warnings:
             warn(warning)
     settings = merged(own, flags)
     if earlier:
@@ -320,6 +338,7 @@ def read_project(
     entry, branch = _entry_and_branch(environment, path)
     slug = previews.slug(branch) if branch else ""
     document, variables = _open(path, {**environ, "FUNKER_PREVIEW": slug})
+    document.require_variables(("name",))
     file = _model(document, _File, ())
     if file.name:
         _check_name_at(document, ("name",), file.name)
@@ -398,7 +417,7 @@ def read_project(
             function_document, function_variables = _open(function_file, environ)
             layers.insert(1, _Layer(function_document, ()))
             settings.insert(1, layers[1].settings(function_variables))
-            warnings += _warnings(function_document, function_variables)
+            warnings += function_document.warnings
         layers += entry_layers
         production = merged(*settings)
         volumes = copies.volumes_of(production)
@@ -452,7 +471,7 @@ def read_project(
         env_config.suffix,
         env_config.shared,
         tuple(functions),
-        tuple(dict.fromkeys([*_warnings(document, variables, environment_path), *warnings])),
+        tuple(dict.fromkeys([*document.warnings, *warnings])),
         names if env_config.suffix else None,
         tuple(file.volumes),
     )
@@ -525,6 +544,8 @@ def _environment(document: Document, file: _File, entry: str) -> _Environment:
         hint = _did_you_mean(entry, file.environments)
         raise FileError(f"--environment: {document.path} has no environment {entry}", hint=hint)
     environment_path = ("environments", entry)
+    for name in _Environment.model_fields.keys() - {"defaults", "functions"}:
+        document.require_variables((*environment_path, name))
     env_config = _model(document, _Environment, environment_path)
     for key in env_config.functions:
         if key not in file.functions:
@@ -603,6 +624,8 @@ class _Layer(NamedTuple):
                         error_path, "no such setting", hint=hint, at_key=True
                     )
                 continue
+            if name in _PATH_FIELDS:
+                self.document.require_variables((*self.path, name))
             settings[name] = self._pairs(name, value) if isinstance(value, list) else value
         if {"replicas", "scale"} <= {name for name in settings if settings[name] is not None}:
             hint = "`scale` enables autoscaling. Remove one of them."
@@ -672,12 +695,11 @@ class _Layer(NamedTuple):
             elif value is not None:
                 variables[name] = value
             elif name in environ:
-                variables[name] = hidden(as_text(environ[name]))
-            elif name not in variables:
-                problem = f"the variable {name} isn't set and is left out"
-                self.document.warnings.append(
-                    self.document.with_position((*self.path, "env"), problem)
+                variables[name] = hidden(
+                    as_text(environ[name]), [environ[name], as_text(environ[name])]
                 )
+            elif name not in variables:
+                variables[name] = hidden(incomplete("", [name]))
         return variables
 
 
@@ -705,13 +727,7 @@ class _DevSections(NamedTuple):
             variables = variables_in(document.path.parent, self.environ)
             shown = len(document.warnings)
             entries.append(section.entry(variables))
-            paths = [
-                path for path in document.templates if path[: len(section.path)] == section.path
-            ]
-            for warning in (
-                *_unset_warnings(document, variables, paths),
-                *document.warnings[shown:],
-            ):
+            for warning in document.warnings[shown:]:
                 warn(warning)
         entries = [self._applicable(entry) for entry in (*entries, copies.Entry(self.flags))]
         layers = [*self.layers, *sections]
@@ -914,32 +930,6 @@ def _leave_port_to_replicas(document: Document) -> None:
         with_settings = (owner, entry, ("functions", *entry[-1:]), ("defaults",), ())
         if field == "command" and any(document.has((*each, "port")) for each in with_settings):
             document.replace_template(path, escape_variable(template, "PORT"))
-
-
-def _warnings(
-    document: Document, variables: Mapping[str, str], environment_path: Path_ = ()
-) -> list[str]:
-    """Return a file's warnings, ignoring environments other than the one at `environment_path`."""
-    paths = [
-        path
-        for path in document.templates
-        if (path[:1] != ("environments",) or path[:2] == environment_path) and not _is_for_dev(path)
-    ]
-    return [*_unset_warnings(document, variables, paths), *document.warnings]
-
-
-def _unset_warnings(
-    document: Document, variables: Mapping[str, str], paths: Sequence[Path_]
-) -> list[str]:
-    missing: list[str] = []
-    for path in paths:
-        interpolate_variables(document.templates[path], variables, missing=missing.append)
-    return [_missing(document.path, name) for name in missing]
-
-
-def _missing(path: Path, name: str) -> str:
-    hint = ". For the port of a web app, write $$PORT" if name == "PORT" else ""
-    return f"{path}: the variable {name} isn't set and counts as empty{hint}"
 
 
 def _file_in(directory: Path) -> Path | None:

@@ -20,8 +20,9 @@ from ruamel.yaml.scanner import Scanner
 
 from funker.protocol.errors import FunkerError
 from funker.spec.parse.interpolation import check_expansion
-from funker.spec.parse.masking import NAMING_FIELDS, mask_quotes
+from funker.spec.parse.masking import NAMING_FIELDS, hidden_values, mask_quotes
 from funker.spec.parse.text_files import MAX_SETTINGS_BYTES, read_text
+from funker.spec.parse.unset_variables import hint_for, problem_of, unset_names
 from funker.spec.parse.values import SpecError
 
 #: Maximum number of values in a file. Stops exponential alias expansion ("billion laughs").
@@ -122,10 +123,18 @@ class Document:
             self.templates[path] = template
             parent[path[-1]] = self._interpolated[path] = self._transform(template)
 
+    def require_variables(self, path: Path_) -> None:
+        """Raise `FileError` if a value at or below the path lacks an unset variable."""
+        for place, text in self._interpolated.items():
+            if place[: len(path)] == path and unset_names(hidden_values(text)):
+                raise self.error_at(place, "")
+
     def error_at(
         self, path: Path_, problem: str, *, hint: str = "", at_key: bool = False
     ) -> FileError:
         """Return an error about a setting, with masks for what it quotes of variables."""
+        if names := unset_names(hidden_values(self._interpolated.get(path))):  # the cause
+            return FileError(self.with_position(path, problem_of(names)), hint=hint_for(names))
         texts = [text for place, text in self._interpolated.items() if place[: len(path)] == path]
         if path and path[-1] in NAMING_FIELDS:
             texts = []

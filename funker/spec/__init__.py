@@ -4,6 +4,7 @@ function            `FunctionConfig` and `FunctionSpec`: all settings of a funct
 settings_table      one row per setting: flag, help text, field, variable and label
 policies            autoscaling, when to sleep and wake, retries, schedules and event subscriptions
 attachments         secrets, configs, mounts and networks
+disposable          the label that names the data which replicas may lose
 resource_limits     ulimits and generic resources
 web_defaults        the defaults that `--port` implies
 route               custom domains, path prefixes, public paths and CORS origins

@@ -9,6 +9,7 @@ from collections.abc import Iterable
 
 from funker.protocol.key_files import ROUTER_NAME
 from funker.protocol.key_permissions import CONTROL, GATEWAY
+from funker.spec import disposable
 from funker.spec.parse.values import SpecError
 
 #: A function's name is also its key name and its DNS name. A function with one of these names would
@@ -43,13 +44,15 @@ RESERVED_LABELS = frozenset(
         "io.funker.temporary",
     }
 )
-#: The only label of Funker's that users set on a function: all nodes have its mounts' data.
+#: Says that all nodes have the data of a function's mounts.
 SHARED_VOLUMES = "funker.shared-volumes"
 
 
 def is_user_label(name: str) -> bool:
     """Whether a function's label is the user's own, and not one that Funker or Docker sets."""
-    return name == SHARED_VOLUMES or not name.startswith(("funker.", "com.docker."))
+    return name in (SHARED_VOLUMES, disposable.LABEL) or not name.startswith(
+        ("funker.", "com.docker.")
+    )
 
 
 def check_function_name(name: str, *, exists: bool) -> tuple[str, ...]:

@@ -112,6 +112,21 @@ def test_a_web_app_and_its_release_command_write_to_a_new_volume(
 
 
 @on_a_swarm
+def test_an_image_s_volume_is_refused_until_it_has_the_mount_that_the_error_prints(platform, name):
+    deploy, add = notes_app(platform, name, "/data/notes.db", "VOLUME /data")
+    refused = platform.funker(*deploy)
+    assert refused.code == 2
+    assert f"--mount source={name}-data,target=/data" in refused.stderr
+    assert name not in platform.funker.ok("ls", "-q").stdout
+    platform.funker.ok(*deploy, f"--mount=source={name},target=/data")
+    assert add() == "1"
+    platform.funker.ok("restart", name)
+    assert add() == "2"
+    assert "docker cp" in platform.funker(*deploy).stderr
+    platform.funker.ok(*deploy, "--label=funker.disposable=/data")
+
+
+@on_a_swarm
 def test_a_bind_mount_and_a_volume_with_files_keep_their_owners(platform, name, tmp_path):
     def docker(*words):
         return subprocess.check_output(["docker", *words], text=True)

@@ -75,6 +75,9 @@ class ImageBuilder(Protocol):
         or doesn't finish in time.
         """
 
+    def image_volumes(self, image: str) -> list[str]:
+        """Return the paths of an image's `VOLUME`s, if the image is on this machine."""
+
     def require_secret_variables(self, image: PreparedImage) -> None:
         """Raise `SpecError` unless the image's runtime sets secret variables. May pull it."""
 

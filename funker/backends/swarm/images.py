@@ -287,6 +287,13 @@ def _image(id: str, tag: str, labels: Mapping[str, str]) -> Image:
     )
 
 
+def volumes_of(engine: Engine, image: str) -> list[str]:
+    """Return the paths of an image's `VOLUME`s, if this engine has the image."""
+    with engine.errors():
+        details = builder.inspect_image(engine.client, image)
+    return [*(details["Config"].get("Volumes") or ())] if details else []
+
+
 def require_secret_variables(engine: Engine, image: PreparedImage) -> None:
     """Raise `SpecError` unless the image's runtime sets secret variables, or `ImageMissing`."""
     with engine.errors():

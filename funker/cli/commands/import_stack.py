@@ -97,6 +97,7 @@ def _read(path: Path) -> dict[str, Any]:
     """Read a YAML file, with all values as strings. Raises `UsageError` or `FileError`."""
     from funker.project.yaml_document import Document
     from funker.spec.parse.interpolation import interpolate_variables
+    from funker.spec.parse.unset_variables import hint_for, problem_of
 
     missing: list[str] = []
 
@@ -104,8 +105,8 @@ def _read(path: Path) -> dict[str, Any]:
         return interpolate_variables(text, os.environ, bare=False, missing=missing.append)
 
     content = Document(path, transform=interpolate).content
-    for name in dict.fromkeys(missing):
-        output.warn(f"{path}: the variable {name} isn't set and counts as empty")
+    if names := [*dict.fromkeys(missing)]:
+        raise UsageError(f"{path}: {problem_of(names)}", hint=hint_for(names))
     if not isinstance(content, dict):
         raise UsageError(f"{path} has no fields", hint="Give an OpenFaaS stack file.")
     return content

@@ -9,7 +9,7 @@ from typing import Literal
 from funker.cli import output
 from funker.cli.selection import Request, Selection, select_functions, with_complete_entries
 from funker.project import origins
-from funker.project.reader import DesiredFunction, DevTarget
+from funker.project.reader import DesiredFunction, DevTarget, require_variables
 from funker.spec.environments import DEV_LABEL
 
 
@@ -29,7 +29,9 @@ def select_copies(
         harmless = ["http_host"] if command == "run" or request.name else []
 
     def select() -> Selection:
-        selection = select_functions(request, may_ask=may_ask, warn=warn, note=note)
+        selection = select_functions(
+            request, may_ask=may_ask, needs_variables=False, warn=warn, note=note
+        )
         names: list[str] | None
         if request.name and len(selection.functions) == 1:
             names = [request.name]
@@ -47,7 +49,9 @@ def select_copies(
             output.hide_also(origins.values_to_hide(function.settings, function.name, os.environ))
         return selection._replace(functions=functions)
 
-    return with_complete_entries(select, may_ask=may_ask)
+    selection = with_complete_entries(select, may_ask=may_ask)
+    require_variables(selection.functions)
+    return selection
 
 
 def _marked(function: DesiredFunction) -> DesiredFunction:

@@ -37,12 +37,12 @@ from __future__ import annotations
 
 import difflib
 import math
-import posixpath
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
 from typing import TypeVar
 
+from funker.spec import disposable
 from funker.spec.adoption.finding import Finding
 from funker.spec.function import FunctionSettings
 from funker.spec.labels import (
@@ -73,7 +73,7 @@ NEEDS = "funker.needs"
 PORT = PORT_LABEL
 HOST = HOST_LABEL
 HEALTH_PATH = "funker.health-path"
-DISPOSABLE = "funker.disposable"
+DISPOSABLE = disposable.LABEL
 ROUTES_IN_LABELS = "funker.routes-in-labels"
 STICKY = "funker.http.sticky"
 ALLOW_IPS = SETTINGS["allow_ip"].label
@@ -239,7 +239,7 @@ def read_labels(labels: Mapping[str, str]) -> AdoptionLabels:
         calls=policies.calls,
         timeout_s=read(_TIMEOUT, lambda text: _function_settings(timeout=text).timeout),
         has_shared_volumes=bool(read(SHARED_VOLUMES, _parse_switch)),
-        disposable_paths=read(DISPOSABLE, _parse_paths) or (),
+        disposable_paths=read(DISPOSABLE, disposable.parse_paths) or (),
         has_routes_in_labels=bool(read(ROUTES_IN_LABELS, _parse_switch)),
         errors=tuple(errors),
         ignored=tuple(
@@ -269,15 +269,6 @@ def _parse_switch(text: str) -> bool:
     if text.lower() not in (*_TRUE, *_FALSE):
         raise SpecError("", f'"{text}" is neither true nor false', hint="Write true or false.")
     return text.lower() in _TRUE
-
-
-def _parse_paths(text: str) -> tuple[str, ...]:
-    paths = split_list(text)
-    for path in paths:
-        if not path.startswith("/") or "*" in path:
-            hint = "Name whole files or directories, like /app/cache,/app/sessions."
-            raise SpecError(DISPOSABLE, f'"{path}" isn\'t a plain absolute path', hint=hint)
-    return tuple(posixpath.normpath(f"/{path.lstrip('/')}") for path in paths)
 
 
 def _parse_query(text: str) -> str:

@@ -26,6 +26,7 @@ from funker.spec.parse.interpolation import (
     interpolate_variables,
     variable_names,
 )
+from funker.spec.parse.unset_variables import incomplete, unset_names
 from funker.spec.parse.values import SpecError
 from funker.spec.parse.wrapped_values import continuation_lines, ends_with_pem_header
 
@@ -74,7 +75,7 @@ def parse_dotenv(
 ) -> dict[str, str]:
     """Return the file's variables. During interpolation, `environ` takes precedence over the file.
 
-    `warn` is called for unset variables and cut values. Raises `SpecError` with `where` and the
+    `warn` is called for cut values. Raises `SpecError` with `where` and the
     line number. Neither quotes a value.
     """
     return {entry.name: entry.value for entry in entries(text, environ, where=where, warn=warn)}
@@ -133,18 +134,19 @@ def entries(
 def _interpolated(
     template: str, scope: Mapping[str, str], place: str, warn: Callable[[str], object]
 ) -> str:
-    """Return a value, which is `Truncated` if it has lost a part or includes one that has."""
+    """Return a value, which is marked if it has lost a part or includes one that has."""
     unset: list[str] = []
     unset_in_braces: list[str] = []
     value = interpolate_variables(template, scope, missing=unset.append)
     interpolate_variables(template, scope, bare=False, missing=unset_in_braces.append)
-    for name in unset_in_braces:
-        warn(f"{place}: the variable {name} isn't set and counts as empty")
+    parts = [scope[name] for name in variable_names(template) if name in scope]
+    if lacking := [*unset_in_braces, *unset_names(parts)]:
+        return incomplete(value, lacking)
     if len(unset) > len(unset_in_braces):
         problem = f"{place} loses a part of its value, because a `$` in it names an unset variable"
         warn(f"{problem}. {_DOLLAR_HINT}".removesuffix("."))
         return _truncated(value, problem, _DOLLAR_HINT)
-    for part in map(scope.get, variable_names(template)):
+    for part in parts:
         if isinstance(part, Truncated):
             return _truncated(value, part.problem, part.hint)
     return value

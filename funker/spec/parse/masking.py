@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 
 from funker.spec.parse.interpolation import interpolate_variables, variable_names
+from funker.spec.parse.unset_variables import incomplete
 from funker.util.redaction import MASK, MIN_DISTINCT_CHARS, mask_values
 
 #: The settings that name a function or its code. Most commands print them, so they aren't masked.
@@ -34,9 +35,11 @@ def hidden(text: str, values: Iterable[str] | None = None) -> str:
 
 
 def interpolate_hidden(template: str, variables: Mapping[str, str]) -> str:
-    """Interpolate variables, and mark the result if any of them is set. Raises `SpecError`."""
-    values = (variables[name] for name in variable_names(template) if name in variables)
-    return hidden(interpolate_variables(template, variables), values)
+    """Interpolate variables, and mark the result if any is set or lacking. Raises `SpecError`."""
+    values = [variables[name] for name in variable_names(template) if name in variables]
+    unset: list[str] = []
+    text = interpolate_variables(template, variables, missing=unset.append)
+    return hidden(text, [*values, incomplete("", unset)] if unset else values)
 
 
 def exported_values_in(text: str, environ: Mapping[str, str]) -> list[str]:

@@ -114,6 +114,9 @@ class FakeBackend(StoreBackend, RolloutStore, HoldStore):
     def with_writable_volumes(self, spec, *, registry):
         return spec
 
+    def image_volumes(self, image):
+        return []
+
     def prepare_existing(
         self,
         reference: str,

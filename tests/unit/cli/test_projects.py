@@ -470,26 +470,6 @@ def test_a_function_s_own_file_counts_where_there_is_no_project(
     assert fake_backend.deployed()["thumb"].public
 
 
-def test_an_unset_variable_gets_a_warning_wherever_it_is_used(
-    run_cli, fake_backend, tmp_path, monkeypatch
-):
-    monkeypatch.chdir(tmp_path)
-    Path("thumb").mkdir()
-    Path("thumb/handler.py").write_text("def handle(): ...\n")
-    message = "the variable API_KEY isn't set and is left out"
-    assert message in run_cli("deploy", "thumb", "-e", "API_KEY")[2]
-    Path("thumb/funker.yaml").write_text("env: [API_KEY, A: $B]\n")
-    err = run_cli("deploy", "thumb")[2]
-    assert f"thumb/funker.yaml:1:6: env: {message}" in err
-    assert "thumb/funker.yaml: the variable B isn't set and counts as empty" in err
-    Path("funker.yaml").write_text("functions: {thumb: {source: thumb}}\n")
-    for words in (["config"], ["deploy", "--dry-run"], ["deploy"]):
-        assert f"thumb/funker.yaml:1:6: env: {message}" in run_cli(*words)[2]
-    monkeypatch.setenv("API_KEY", "abc")
-    assert "API_KEY" not in run_cli("deploy")[2]
-    assert fake_backend.deployed()["thumb"].env == {"API_KEY": "abc", "A": ""}
-
-
 ENVIRONMENTS = """\
 environments:
   test: {suffix: -test, inherit: [token]}
@@ -545,7 +525,7 @@ def test_each_branch_has_a_preview_of_its_own(run_cli, shop, monkeypatch):
     ("suffix", "branch", "message"),
     [
         ("-${BRANCH}", "", '"-${BRANCH}" is "-" here, because a variable is empty'),
-        ("-${BRANCH}", None, '"-${BRANCH}" is "-" here, because a variable is empty'),
+        ("-${BRANCH}", None, "the variable BRANCH isn't set"),
         ("${BRANCH}", "", '"${BRANCH}" is "" here, because a variable is empty'),
         ("-x-${BRANCH}", "", '"-x-${BRANCH}" is "-x-" here'),
         ("-${BRANCH}", "Feature/X", "like `thumb-feature-x`"),
@@ -694,10 +674,10 @@ def test_env_with_the_name_of_an_environment_is_refused(
 
 def test_variables_may_resemble_environments(run_cli, shop, monkeypatch):
     monkeypatch.setenv("stage", "2")
-    monkeypatch.delenv("STAGING", raising=False)
+    monkeypatch.setenv("STAGING", "3")
     edit_project_file("functions:", STAGES)
     assert run_cli("deploy", "-e", "staging=1", "-e", "stage", "-e", "STAGING")[0] == 0
-    assert shop.deployed()["thumb"].env == {"staging": "1", "stage": "2"}
+    assert shop.deployed()["thumb"].env == {"staging": "1", "stage": "2", "STAGING": "3"}
 
 
 def test_the_threads_of_a_deploy_never_parse_python_at_the_same_time(run_cli, shop, monkeypatch):

@@ -123,20 +123,21 @@ def test_variables_come_from_the_environment_or_a_file_beside(
     project: Callable[..., Project],
 ) -> None:
     Path(".env").write_text('TAG="3" # three\nHOME=file\n')
-    text = "functions: {a: {image: 'a:${TAG}', env: {B: $HOME, C: '$$x ${D}'}}}"
+    text = "functions: {a: {image: 'a:${TAG}', env: {B: $HOME, C: '$$x ${D:-}'}}}"
     loaded = project(text)
     assert loaded.functions[0].config.image == "a:3"
     assert loaded.functions[0].config.env == {"B": "/home/ann", "C": "$x "}
-    assert loaded.warnings == ("funker.yaml: the variable D isn't set and counts as empty",)
+    assert loaded.warnings == ()
 
 
 @pytest.mark.parametrize(
     ("settings", "fields"),
     [
-        ("env: [A: b, C=d=e, {F: g=h, I: }, J]", {"env": {"A": "b", "C": "d=e", "F": "g=h"}}),
-        ("env: {A: on, B: 0123, C: 1e3, D: 2026-12-23, E: 1.10, F: 'null', G: '', H: ~}",
+        ("env: [A: b, C=d=e, {F: g=h, HOME: }]",
+         {"env": {"A": "b", "C": "d=e", "F": "g=h", "HOME": "/home/ann"}}),
+        ("env: {A: on, B: 0123, C: 1e3, D: 2026-12-23, E: 1.10, F: 'null', G: '', HOME: ~}",
          {"env": {"A": "on", "B": "0123", "C": "1e3", "D": "2026-12-23", "E": "1.10", "F": "null",
-                  "G": ""}}),
+                  "G": "", "HOME": "/home/ann"}}),
         ("env: [BESIDE, HOME]", {"env": {"BESIDE": "file", "HOME": "/home/ann"}}),
         ("labels: [a: b, c=d]", {"labels": {"a": "b", "c": "d"}}),
         ("generic_resources: [gpu: 1, tpu=2]", {"generic_resources": {"gpu": 1, "tpu": 2}}),
@@ -162,7 +163,7 @@ def test_a_mapping_may_be_a_list_and_values_stay_as_written(
     assert {name: getattr(config, name) for name in fields} == fields
 
 
-def test_a_missing_variable_gets_a_warning_unless_only_another_environment_needs_it(
+def test_an_env_file_has_the_warnings_of_docker_s_format(
     project: Callable[..., Project],
 ) -> None:
     Path("thumb.env").write_text("A=1\nFILED\nQUOTED='x'\n")
@@ -171,10 +172,7 @@ def test_a_missing_variable_gets_a_warning_unless_only_another_environment_needs
           thumb:
             source: functions/thumb
             env_file: thumb.env
-            env: [A, LISTED, MAPPED: ]
-        environments:
-          preview: {suffix: "-${BRANCH}", defaults: {env: {B: $THERE}}}
-          staging: {suffix: -staging, defaults: {env: {B: $HERE}}}
+            env: [A]
     """
     loaded = project(text)
     warnings = [
@@ -183,13 +181,9 @@ def test_a_missing_variable_gets_a_warning_unless_only_another_environment_needs
             "thumb.env: QUOTED: quotes, $, # and spaces stay in the value, as in `docker run`. "
             "Compose reads the file differently"
         ),
-        "funker.yaml:5:10: functions.thumb.env: the variable LISTED isn't set and is left out",
-        "funker.yaml:5:10: functions.thumb.env: the variable MAPPED isn't set and is left out",
     ]
     assert [*loaded.warnings] == warnings
     assert loaded.functions[0].config.env == {"A": "1", "QUOTED": "'x'"}
-    staging_warning = "funker.yaml: the variable HERE isn't set and counts as empty"
-    assert [*project(text, environment="staging").warnings] == [staging_warning, *warnings]
 
 
 @pytest.mark.parametrize(

@@ -62,7 +62,7 @@ def resolve_references(
     `before` is the current service. `removed_networks` are IDs that the engine still lists.
     """
     api = engine.api
-    spec, warnings = _with_image(engine, spec)
+    spec = _with_image(engine, spec)
     store = SwarmStore(engine)
     listed = {item.name: item for item in store.items("secret")}
     secrets = {name: item.id for name, item in listed.items()}
@@ -93,14 +93,12 @@ def resolve_references(
         key=key,
         supports_no_new_privileges=utils.version_gte(api.api_version, _NO_NEW_PRIVILEGES_MIN_API),
     )
-    if pinning.warning:
-        warnings.append(pinning.warning)
-    return ResolvedSpec(keyed_spec, swarm, tuple(warnings))
+    return ResolvedSpec(keyed_spec, swarm, (pinning.warning,) if pinning.warning else ())
 
 
 def check_references(engine: Engine, spec: FunctionSpec, info: EngineInfo) -> None:
     """Raise what `resolve_references` would raise for a new function, without creating anything."""
-    spec, _ = _with_image(engine, spec)
+    spec = _with_image(engine, spec)
     store = SwarmStore(engine)
     for secret in spec.secrets:
         _require("secret", secret.source, {item.name: item for item in store.items("secret")})
@@ -153,24 +151,19 @@ def _with_user(spec: FunctionSpec, image_user: str) -> FunctionSpec:
     return spec.changed(user=spec.user or unprivileged_user(image_user))
 
 
-def _with_image(engine: Engine, spec: FunctionSpec) -> tuple[FunctionSpec, list[str]]:
+def _with_image(engine: Engine, spec: FunctionSpec) -> FunctionSpec:
     if not (image := _inspect_image(engine, spec.image)):
         if "@" in spec.image:
-            return _with_user(spec, ""), []  # the nodes pull the image
+            return _with_user(spec, "")  # the nodes pull the image
         raise ImageMissing(
             f"{engine.host} has no image {spec.image_name or spec.image}",
             hint="Build it there: `funker build PATH`.",
         )
-    warnings = []
     config = image.get("Config") or {}
-    if volumes := config.get("Volumes"):
-        warnings.append(
-            f"the image has VOLUME {' '.join(volumes)}: each replica leaves a volume behind"
-        )
     spec = _with_user(spec, config.get("User") or "")
     if not spec.platform:
         spec = spec.changed(platform=f"{image['Os']}/{image['Architecture']}")
-    return spec, warnings
+    return spec
 
 
 def with_key(

@@ -74,6 +74,9 @@ class FakeBackend:
     def with_writable_volumes(self, spec, **_):
         return spec
 
+    def image_volumes(self, _image):
+        return []
+
     def prepare_existing(
         self, _reference: str, name: str, *, base: str | None, registry: str | None, **_: object
     ) -> PreparedImage:

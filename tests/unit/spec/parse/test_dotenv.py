@@ -8,6 +8,7 @@ import pytest
 
 from funker.spec import SpecError, parse_env_file
 from funker.spec.parse.dotenv import Truncated, parse_dotenv
+from funker.spec.parse.unset_variables import unset_names
 
 
 @pytest.mark.parametrize(
@@ -77,8 +78,7 @@ def test_other_dollar_signs_truncate_nothing(text) -> None:
 def test_an_unset_variable_in_braces_gets_a_warning_with_its_name() -> None:
     warnings: list[str] = []
     value = parse_dotenv("V=pa${WORD}", {}, where=".env", warn=warnings.append)["V"]
-    assert (value, type(value)) == ("pa", str)
-    assert warnings == [".env:1: V: the variable WORD isn't set and counts as empty"]
+    assert (value, unset_names([value]), warnings) == ("pa", ["WORD"], [])
 
 
 @pytest.mark.parametrize(
