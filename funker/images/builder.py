@@ -31,11 +31,11 @@ from funker.images.dockerfiles import buildkit_features
 from funker.images.dockerfiles.custom_dockerfile import custom_image_problem, finish_dockerfile
 from funker.images.dockerfiles.fewer_steps import with_fewer_steps
 from funker.images.dockerfiles.function_dockerfile import base_language, context, plan_function
-from funker.images.dockerfiles.runtime_dockerfile import plan_runtime
+from funker.images.dockerfiles.runtime_dockerfile import NodeImage, plan_runtime
 from funker.images.errors import BaseImageError, BuildError
 from funker.images.files.dockerignore import DOCKERIGNORE
 from funker.images.files.selection import SourceFile, in_memory
-from funker.images.languages.language_versions import has_newer_python
+from funker.images.languages.language_versions import DEFAULT_NODE_IMAGE, has_newer_python
 from funker.images.languages.requested_versions import version_warnings, versions_in_image
 from funker.images.plan import Plan, repository
 from funker.images.references import is_local_name
@@ -105,15 +105,41 @@ def plan_build(
         if not has_newer_python(environment):
             check_syntax(source)
         platform = platform_of(base_attrs)
+        lacks_node = source.needs_node and not _has_node(base_attrs)
         files = runtime_files()
         runtime = plan_runtime(
             base_id=base_attrs["Id"],
             platform=platform,
             runtime=files,
             language=base_language(source),
+            node=_node_image(docker, DEFAULT_NODE_IMAGE, base_attrs) if lacks_node else None,
         )
     plan = plan_function(source, runtime)
     return BuildPlan(source, base, platform, plan, runtime, files, buildx)
+
+
+def _has_node(image: Mapping[str, Any]) -> bool:
+    """Whether an image declares its Node.js, as the official ones do."""
+    return any(text.startswith("NODE_VERSION=") for text in image["Config"].get("Env") or [])
+
+
+def _node_image(docker: DockerClient, name: str, base: Mapping[str, Any]) -> NodeImage:
+    """Return the image that provides Node.js, pulling it if needed. Raises `BaseImageError`."""
+    platform = platform_of(base)
+    try:
+        attrs = base_image(docker, name, platform=platform)
+    except BaseImageError as error:
+        hint = (
+            f"Node.js is copied from it. Run `docker pull {name}`, or choose a base image that has "
+            "Node.js and sets NODE_VERSION, such as your registry's copy, with --base."
+        )
+        raise BaseImageError(error.message, hint=hint) from error
+    if attrs["Architecture"] != base["Architecture"]:
+        raise BaseImageError(
+            f"{name} is for {platform_of(attrs)}, and the base image for {platform}",
+            hint=f"Run `docker pull --platform {platform} {name}`.",
+        )
+    return NodeImage(name, attrs["Id"])
 
 
 def _check_for_classic_builder(source: Source) -> None:
@@ -184,7 +210,9 @@ def tagged(image: Image, tag: str, *, docker: DockerClient) -> Image:
     return replace(image, tag=tag)
 
 
-def base_image(docker: DockerClient, base: str) -> Mapping[str, Any]:
+def base_image(
+    docker: DockerClient, base: str, *, platform: str | None = None
+) -> Mapping[str, Any]:
     """Inspect the base image, pulling it if it is missing. An existing image is never updated."""
     attrs = inspect_image(docker, base)
     if attrs is not None:
@@ -196,7 +224,7 @@ def base_image(docker: DockerClient, base: str) -> Mapping[str, Any]:
         )
     report_progress(f"pulling {base}")
     try:
-        docker.images.pull(base)
+        docker.images.pull(base, platform=platform)
     except (DockerException, RequestException) as exc:
         raise BaseImageError(
             f"the base image {base} is not in the engine and can't be pulled: {_explain(exc)}",

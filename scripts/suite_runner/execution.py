@@ -76,7 +76,7 @@ def execute(plan: Plan, *, engine: str, may_rerun: bool) -> Outcome:
         )  # none reaches the next job
         missing_tools = setup.submit(_provide_tools, plan)
         engines = setup.submit(_provide_engines, plan, engine, cleanup)
-        workspace.prepare()
+        workspace.prepare_tests()
         if plan.with_check:
             outcome.codes["scripts/check"] = workspace.child(str(workspace.SCRIPTS / "check"))
         in_copy = running.enter_context(workspace.compiled()) if plan.is_compiled else ()

@@ -121,7 +121,13 @@ def test_a_missing_package_gives_a_non_root_user_the_install_command(
     require_lab(engine)  # so we are root
     user = ["setpriv", "--reuid=nobody", "--regid=nogroup", "--clear-groups"]
     with tempfile.TemporaryDirectory(prefix="funker-", dir="/tmp") as clone:
-        for path in ("scripts", "pyproject.toml", "constraints.txt", ".python-version"):
+        for path in (
+            "scripts",
+            "pyproject.toml",
+            "constraints.txt",
+            ".python-version",
+            ".node-version",
+        ):
             Path(clone, path).parent.mkdir(parents=True, exist_ok=True)
             run("cp", "-r", str(ROOT / path), f"{clone}/{path}")
         # Debian's Python has no such module without the package for virtual environments.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import os
 from contextlib import closing
 from typing import Any
@@ -13,9 +14,10 @@ from funker.backends.swarm.engine.client import connect
 from funker.backends.swarm.images import buildx_for
 from funker.images import builder, runtime_upgrade
 from funker.images.builder import build
-from funker.images.languages.language_versions import DEFAULT_BASE
+from funker.images.languages.language_versions import DEFAULT_BASE, DEFAULT_NODE
 from funker.images.runtime import current_version, runtime_files
 from funker.spec.versions import DEPLOY_LABEL, NUMBER_LABEL
+from tests.image_names import local_image
 
 pytestmark = pytest.mark.usefixtures("control_plane")
 
@@ -35,6 +37,32 @@ def handle():
 def _other_version(note: str) -> dict[str, bytes]:
     """Return the runtime's files, with this docstring in `funker.client`."""
     return runtime_files() | {"funker/client/__init__.py": f'"""{note}"""\n'.encode()}
+
+
+def test_rebuild_and_rollback_keep_a_node_js_that_is_no_longer_the_default(
+    funker, engine: DockerClient, name: str, tmp_path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # The lab has one Node.js, so the earlier one differs in a file of its npm.
+    earlier = local_image(f"{name}-node")
+    dockerfile = f"FROM node:{DEFAULT_NODE}-slim\nWORKDIR /usr/local/lib/node_modules/npm/earlier\n"
+    engine.images.build(fileobj=io.BytesIO(dockerfile.encode()), tag=earlier, rm=True)
+    (tmp_path / "handler.js").write_text(
+        "const isEarlier = require('fs').existsSync('/opt/node/lib/node_modules/npm/earlier')\n"
+        "exports.handle = () => [parseInt(process.versions.node), isEarlier]\n"
+    )
+    with monkeypatch.context() as patched:
+        patched.setattr(builder, "DEFAULT_NODE_IMAGE", earlier)
+        patched.setattr(builder, "runtime_files", lambda: _other_version("Of old."))
+        patched.setattr(builder, "_tag", lambda *_: None)  # Dockerfiles need the current runtime
+        old = build(tmp_path, name=name, docker=engine, base=BASE)
+    funker.ok("deploy", "--image", old.tag, name)
+
+    assert funker.ok("rebuild", name).stdout == f"{name}\n"
+    assert funker.ok("call", name, "-o", "json").json == [DEFAULT_NODE, True]
+    funker.ok("deploy", tmp_path, name)
+    assert funker.ok("call", name, "-o", "json").json == [DEFAULT_NODE, False]
+    funker.ok("rollback", name)
+    assert funker.ok("call", name, "-o", "json").json == [DEFAULT_NODE, True]
 
 
 def test_rebuild_renews_the_runtime_and_changes_nothing_else(

@@ -10,16 +10,14 @@ from typing import NamedTuple
 
 from funker.images.languages import python_ranges
 from funker.images.languages.language_versions import (
+    DEFAULT_NODE,
     DEFAULT_PYTHON,
-    NODE,
     OLDEST_NODE,
     OLDEST_PYTHON,
 )
 
 PYTHON = "Python"
 NODE_JS = "Node.js"
-#: The major version that a base image without Node.js gets.
-DEFAULT_NODE = int(NODE.partition("==")[2].partition(".")[0])
 #: In order of precedence. The first two are for Python.
 _FILES = (".python-version", "runtime.txt", ".nvmrc", ".node-version", "package.json")
 #: Nearest to the default first.

@@ -18,9 +18,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from funker.images.languages.language_versions import DEFAULT_NODE
 from funker.images.languages.programs import JAVASCRIPT
 from funker.images.languages.requested_versions import (
-    DEFAULT_NODE,
     NODE_JS,
     PYTHON,
     requested_versions,

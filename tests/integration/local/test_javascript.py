@@ -11,8 +11,8 @@ import pytest
 
 from funker.backends.errors import DeployFailed
 from funker.backends.local.backend import Local
+from funker.backends.local.builder.dependencies import RequirementsFailed
 from funker.images.source.reader import read_source
-from funker.progress_log import progress_handler
 from funker.protocol.errors import FunctionError
 from tests.waiting import until
 
@@ -98,13 +98,12 @@ def test_commonjs_exports_a_function_or_an_object(with_node, code: str) -> None:
     assert with_node.call("one") == 1
 
 
-def test_without_node_on_path_the_node_version_of_the_images_is_installed(machine) -> None:
+def test_without_node_on_path_a_deploy_says_where_to_get_it(machine) -> None:
     programs = machine.sources / "programs"
     programs.mkdir()
     (programs / "sh").symlink_to("/bin/sh")
     backend = Local({**machine.environ, "PATH": str(programs)})
     source = _write(machine, "add", handler_js="exports.handle = () => 1\n")
-    progress: list[str] = []
-    with progress_handler(progress.append):
+    with pytest.raises(RequirementsFailed, match=r"PATH has no Node\.js 18") as caught:
         backend.prepare(read_source(source, name="add"))
-    assert any("PATH has no Node.js 18" in line for line in progress)
+    assert "nodejs.org" in caught.value.hint

@@ -19,7 +19,12 @@ from funker.images.dockerfiles.custom_dockerfile import (
     finish_dockerfile,
 )
 from funker.images.dockerfiles.function_dockerfile import plan_function
-from funker.images.dockerfiles.runtime_dockerfile import _CHECK_PYTHON, ENTRYPOINT, plan_runtime
+from funker.images.dockerfiles.runtime_dockerfile import (
+    _CHECK_PYTHON,
+    ENTRYPOINT,
+    NodeImage,
+    plan_runtime,
+)
 from funker.images.files.selection import SourceFile
 from funker.images.languages.language_versions import PYZMQ, has_newer_python
 from funker.images.plan import Plan, repository
@@ -155,12 +160,25 @@ def test_every_name_of_a_function_has_an_image(name: str) -> None:
 def test_the_runtime_s_files_are_copied_last_and_every_step_is_valid_shell(
     language: str,
 ) -> None:
-    plan = plan_runtime(base_id="sha256:aa", platform="linux/amd64", runtime={}, language=language)
+    node = NodeImage("node:26-slim", "sha256:bb")
+    plan = plan_runtime(
+        base_id="sha256:aa", platform="linux/amd64", runtime={}, language=language, node=node
+    )
     steps = [line.removeprefix("RUN ") for line in plan.dockerfile.splitlines() if "RUN " in line]
     for step in steps:
         subprocess.run(["sh", "-n", "-c", step], check=True)
     assert ("ENV FUNKER_JAVASCRIPT=node" in plan.dockerfile) is (language == "node")
     assert "COPY runtime/" in plan.dockerfile.partition(steps[-2])[2]
+
+
+def test_a_newer_image_of_node_gives_a_new_runtime_image() -> None:
+    plans = [
+        plan_runtime(
+            base_id="sha256:aa", platform="linux/amd64", runtime={}, language="node", node=node
+        )
+        for node in (NodeImage("node:26-slim", "sha256:bb"), NodeImage("node:26-slim", "sha256:cc"))
+    ]
+    assert plans[0].tag != plans[1].tag
 
 
 def test_requirements_are_installed_before_the_source_is_copied(tmp_path: Path) -> None:

@@ -48,15 +48,15 @@ def test_a_range_means_what_it_means_to_pip(text):
 @pytest.mark.parametrize(
     ("files", "version"),
     [
-        (project(">=3.9"), "3.12"),
-        (project(">=3.13"), "3.13"),
+        (project(">=3.9"), "3.15"),
+        (project(">=3.12,<3.14"), "3.13"),
         (project("<3.12"), "3.11"),
         (project("==3.12.4"), "3.12.4"),
-        (project(">=3.99"), "3.12"),
-        (project(">=3.13") | {".python-version": "3.14"}, "3.14"),
-        (project(">=3.13") | {".python-version": "3.11"}, "3.13"),
-        ({"pyproject.toml": '[tool.poetry.dependencies]\npython = "~3.10 || ^3.14"'}, "3.14"),
-        ({"handler.py": '# /// script\n# requires-python = ">=3.13"\n# ///\n'}, "3.13"),
+        (project(">=3.99"), "3.15"),
+        (project("<3.15") | {".python-version": "3.12"}, "3.12"),
+        (project("~=3.13.0") | {".python-version": "3.11"}, "3.13"),
+        ({"pyproject.toml": '[tool.poetry.dependencies]\npython = "~3.10 || ~3.14"'}, "3.14"),
+        ({"handler.py": '# /// script\n# requires-python = "<3.14"\n# ///\n'}, "3.13"),
     ],
 )
 def test_the_range_chooses_the_base_image(tmp_path, files, version):
