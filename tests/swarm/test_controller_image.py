@@ -15,6 +15,7 @@ from docker.models.containers import Container
 
 from funker import packaged
 from funker.images import controller_image
+from funker.images.errors import BuildError
 from funker.images.languages.language_versions import DEFAULT_BASE
 from funker.progress_log import progress_handler
 
@@ -118,3 +119,15 @@ def archive(files: dict[str, bytes]) -> bytes:
                 entry.size = len(data)
                 tar.addfile(entry, io.BytesIO(data))
         return target.getvalue()
+
+
+def test_a_base_image_with_an_older_python_is_refused(engine: DockerClient, name: str) -> None:
+    site = "$(python3 -c 'import site; print(site.getsitepackages()[0])')/sitecustomize.py"
+    dockerfile = f"FROM {BASE}\nRUN echo 'import sys; sys.version_info = (3, 12)' > {site}\n"
+    older, _ = engine.images.build(fileobj=io.BytesIO(dockerfile.encode()), tag=name, rm=True)
+    try:
+        with pytest.raises(BuildError) as refused:
+            controller_image.build(docker=engine, base=name)
+    finally:
+        older.remove(force=True)
+    assert "the controller needs Python 3.15" in refused.value.message
