@@ -12,7 +12,7 @@ from funker.util import open_files
 #: Limit on unsent bytes in the kernel's send buffer (`TCP_NOTSENT_LOWAT`). By default the kernel
 #: accepts megabytes and then nothing for a minute, which makes a slow client look stalled.
 MAX_UNSENT_BYTES = 128 * 1024
-
+_TCP_NOTSENT_LOWAT = 25  # the `socket` module of some builds lacks this
 #: TCP keepalive idle time (`TCP_KEEPIDLE`). Without keepalive probes, NAT routers and firewalls
 #: drop an idle WebSocket after a few minutes.
 TCP_KEEPALIVE_IDLE_S = 60
@@ -30,7 +30,7 @@ def max_connections() -> int:
 def open_listener(address: str, field: str = "FUNKER_HTTP") -> socket.socket:
     """Listen on `[HOST:]PORT` or `fd:N`. Accepted connections inherit the socket's options."""
     listener = _open_socket(address, field)
-    listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, MAX_UNSENT_BYTES)
+    listener.setsockopt(socket.IPPROTO_TCP, _TCP_NOTSENT_LOWAT, MAX_UNSENT_BYTES)
     listener.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, TCP_KEEPALIVE_IDLE_S)
     return listener
