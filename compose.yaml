@@ -74,6 +74,7 @@ services:
       FUNKER_HANDOUTS: /run/funker-handouts
       # Anchors serve the dispatch logs of routers on other nodes.
       FUNKER_ANCHORS: funker-anchor:5573
+      FUNKER_ANCHOR_KEY_FILE: /run/secrets/funker-anchor-key
       # The number of routers. One is active, and the others are on standby.
       FUNKER_ROUTERS: ${FUNKER_GATEWAYS:-1}
       # Queue limits: the number of queued calls per function, and the total size of all queued calls.
@@ -87,7 +88,7 @@ services:
       funker:
         # Callers and replicas resolve this name, regardless of the stack's name.
         aliases: [funker-router]
-    secrets: [funker-router-key]
+    secrets: [funker-router-key, funker-anchor-key]
     volumes: [*handouts]
     stop_grace_period: 3s
     deploy:
@@ -288,6 +289,7 @@ services:
       <<: *log
       FUNKER_HANDOUTS: /run/funker-handouts
       FUNKER_LISTEN: tcp://*:5573
+      FUNKER_ANCHOR_KEY_FILE: /run/secrets/funker-anchor-key
       # `funker up` places the anchors by this constraint, instead of the one below.
       FUNKER_ANCHOR_PLACEMENT: ${FUNKER_ANCHOR_PLACEMENT:-}
     user: "10001:10001"
@@ -296,7 +298,7 @@ services:
     networks:
       funker:
         aliases: [funker-anchor]
-    secrets: [funker-client-key]
+    secrets: [funker-client-key, funker-anchor-key]
     volumes:
       - *handouts
       # Before Linux 5.12, the mounts below it stay writable, so the anchor must not be root.
@@ -342,4 +344,6 @@ secrets:
   funker-client-key:
     external: true
   funker-gateway-key:
+    external: true
+  funker-anchor-key:
     external: true

@@ -20,6 +20,8 @@ from typing import NamedTuple
 
 import sqlalchemy as sa
 
+from funker.protocol.key_permissions import CONTROL
+
 #: The SQL statements that lead to each version from the one before.
 _VERSIONS = {
     2: (
@@ -152,7 +154,19 @@ def _check_patches(connection: sa.Connection, job_ids: str) -> None:
         )
 
 
+#: With `caller = ''`, SQLite would read all such jobs through another index.
+_IS_OWNERLESS_RUN = "length(caller) = 0 AND substr(source, 1, 9) = 'schedule:'"
+
+
+def _assign_runs(connection: sa.Connection, job_ids: str) -> None:
+    """Give scheduled jobs to the controller. Up to release 0.4.0, they are the shared key's."""
+    connection.execute(
+        sa.text(f"UPDATE jobs SET caller = :owner WHERE id IN ({job_ids})"), {"owner": CONTROL}
+    )
+
+
 _REPAIRS = (
+    _Repair("jobs_ownerless_runs", "jobs", "id", _IS_OWNERLESS_RUN, _assign_runs),
     _Repair("steps_unordered", "steps", "job", _IS_UNORDERED, _order_steps),
     _Repair("steps_uncounted", "steps", "job", _IS_UNCOUNTED, _count_results),
     _Repair("jobs_unchecked", "jobs", "id", _HAS_UNCHECKED_PATCHES, _check_patches),

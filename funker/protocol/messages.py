@@ -237,13 +237,16 @@ class Call(Message, kind="CALL"):
     parent: Id | None = None
     #: The originating HTTP request, if any.
     http: HttpRequest | None = None
-    #: Set by gateways: the hex SHA-256 of the client's token. Empty if there is no token.
+    #: Set by gateways: the hex SHA-256 of the client's token. Empty if there is no token. The
+    #: command line's relay sends the operator token.
     credential: str = ""
     #: Set by gateways: the `FunctionStatus.access_tag` of the settings that they have applied to
     #: the request. The router refuses the call if those settings have changed.
     access_tag: str = ""
     #: Name of the caller's key. The router overwrites it, except in calls from the job service.
     caller: str = ""
+    #: Set by the router: the call had the operator token, so it comes from the command line.
+    operator: bool = False
     #: The caller's swarm service. Short names resolve to functions in the same stack first.
     service: str = ""
     #: What triggered the call: `schedule:JOB`, `event:JOB` or `job:JOB` (job service), or `mcp`.

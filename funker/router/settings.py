@@ -14,6 +14,8 @@ FUNKER_HANDOUTS         the directory for the dispatch log, which records the re
 FUNKER_ROUTERS          the number of routers, each on its own node. One is active, and the others
                         are standbys (1)
 FUNKER_ANCHORS          the `HOST:PORT` of the anchors, which serve the dispatch logs of other nodes
+FUNKER_ANCHOR_KEY_FILE  the file with the token that gives the command line, in an anchor, the jobs
+                        and calls of all keys (none: the shared key itself has that right)
 """
 
 from __future__ import annotations
@@ -22,6 +24,7 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from funker.client.caller_settings import is_host_and_port
+from funker.protocol.anchors.operator_token import operator_token
 from funker.protocol.errors import FunkerError
 from funker.protocol.key_files import (
     CONTROL_PORT,
@@ -43,6 +46,7 @@ class RouterSettings(NamedTuple):
     dispatch_log_dir: str = ""
     anchors: str = ""
     routers: int = 1
+    operator_token: str = ""
 
 
 def settings(environ: Mapping[str, str]) -> RouterSettings:
@@ -62,6 +66,7 @@ def settings(environ: Mapping[str, str]) -> RouterSettings:
         dispatch_log_dir=environ.get("FUNKER_HANDOUTS") or "",
         anchors=_host_and_port(environ, "FUNKER_ANCHORS"),
         routers=_number(environ, "FUNKER_ROUTERS", 1),
+        operator_token=operator_token(environ),
     )
 
 

@@ -32,6 +32,7 @@ from funker.client.transport.direct import Direct
 from funker.client.transport.pool import open_transport
 from funker.client.transport.stream_reader import StreamReader
 from funker.client.transport.threaded import Routed
+from funker.protocol.anchors.operator_token import operator_token
 from funker.protocol.errors import (
     CallError,
     Cancelled,
@@ -214,7 +215,10 @@ class Relay:
         outcome: Result | Error
         try:
             body = self._upload_chunks(call.id, self._uploads[call.id]) if call.upload else None
-            response = self._open().begin(call, body=body, cancel=self._cancels[call.id])
+            transport = self._open()
+            if isinstance(transport, Routed):  # the router removes it, so no replica sees it
+                call = call.replace(credential=operator_token(os.environ))
+            response = transport.begin(call, body=body, cancel=self._cancels[call.id])
             outcome = (
                 self._forward_stream(response, call)
                 if isinstance(response, StreamReader)
@@ -283,7 +287,7 @@ class Relay:
             transport = self._open()
             if not isinstance(transport, Routed):
                 raise RouterUnavailable("no router is known: the relay has no key")
-            reply = transport.send_query(query)
+            reply = transport.send_query(query.replace(credential=operator_token(os.environ)))
         except (FunkerError, OSError, zmq.ZMQError) as error:
             reply = Reply(number=query.number, error=str(error))
         self._write(reply)

@@ -24,6 +24,7 @@ _RESERVED_FUNCTIONS = {
 #: `funker up` uses the secrets with these names if they exist.
 RESERVED_SECRETS = frozenset(
     {
+        "funker-anchor-key",
         "funker-caddy-key",
         "funker-caddy-sync-key",
         "funker-client-key",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import subprocess
 import sys
 import urllib.request
@@ -29,6 +30,11 @@ RUN rm -r /opt/funker
 COPY . /opt/funker/
 RUN python3 -m compileall -q -j 0 /opt/funker
 USER 10001:10001
+"""
+CALL_WITH_KEY = """
+import json, os, pathlib, sys, funker
+pathlib.Path(os.environ["FUNKER_KEY_FILE"]).write_text(os.environ["KEY"])
+print(json.dumps(funker.call(sys.argv[1], **json.loads(sys.argv[2]))))
 """
 
 
@@ -155,6 +161,17 @@ class SwarmInstallation(Installation):
         self.environ, self.engine, self.backend = environ, engine.client, Swarm(engine)
         self._host = self.engine.info()["Swarm"]["NodeAddr"]
         self._image = controller_image.build(docker=self.engine, base=environ["FUNKER_BASE"]).id
+
+    def call_with_key(self, key: str, function: str, /, **arguments):
+        """Call as a service of a stack file does: with a key file, on the controller's network."""
+        output = self.engine.containers.run(
+            self._image,
+            entrypoint=["python3", "-c", CALL_WITH_KEY, function, json.dumps(arguments)],
+            environment={"KEY": key, "FUNKER_KEY_FILE": "/tmp/key"},
+            network="funker",
+            remove=True,
+        )
+        return json.loads(output)
 
     def _build_image_with_our_libraries(self) -> str:
         """Build the release's controller without pip, which would take most of a short test."""

@@ -173,6 +173,7 @@ def test_up_lists_its_changes_and_a_second_up_changes_nothing(
         "created the secret funker-client-key",
         "created the secret funker-gateway-key",
         "created the secret funker-caddy-key",
+        "created the secret funker-anchor-key",
         "created the service funker_router",
         "created the service funker_reconciler",
         "created the service funker_jobs",

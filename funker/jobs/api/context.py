@@ -16,7 +16,7 @@ from funker.jobs.api import option_warnings
 from funker.jobs.api.client_admission import ClientAdmission
 from funker.jobs.api.owner_check import OwnerCheck
 from funker.jobs.history.collector import CallHistory
-from funker.jobs.queue import anonymous_keys, callbacks, serialize
+from funker.jobs.queue import anonymous_keys, callbacks, joint_jobs, serialize
 from funker.jobs.queue.callback_allowlist import AllowedHosts
 from funker.jobs.queue.runner import Runner
 from funker.jobs.queue.store import FINAL, MOVED, Job, NewJob, Store
@@ -126,7 +126,7 @@ class JobsContext:
             caller=await self.new_owner(job.caller),
         )
 
-        def add(store: Store) -> tuple[str, list[str], list[Job]]:
+        def add(job: NewJob, store: Store) -> tuple[str, list[str], list[Job]]:
             if job.debounce and (stored := store.locked(job.id)):
                 # A repeated request must not withdraw its own job, or a later one.
                 dispatched = store.dispatched_before(job)
@@ -145,7 +145,9 @@ class JobsContext:
             may_learn_id = not existing or anonymous_keys.may_learn_id(existing, job)
             return id if may_learn_id else "", [], []
 
-        id, replaced, dispatched = await self.runner.run_and_wake(add)
+        id, replaced, dispatched = await self.runner.run_and_wake(
+            lambda store: add(joint_jobs.with_owner(store, job), store)
+        )
         for earlier in dispatched:  # only the router knows whether it has started
             self.runner.withdraw(earlier)
         for replaced_id in replaced:
@@ -212,8 +214,10 @@ class JobsContext:
             matches = [job for job in matches if job.caller != ANONYMOUS_OWNER] or matches
         if not matches:
             message = f"there is no job {id}"
-            if to_signal and caller not in ("", CONTROL):  # a traceback wouldn't show a hint
-                message += f". For other keys' jobs, {caller} needs {signal_grant('FUNCTION')}"
+            if to_signal and not await self.can_access_all(caller):  # a traceback shows no hint
+                message += (
+                    f". For other keys' jobs, {caller or 'a key'} needs {signal_grant('FUNCTION')}"
+                )
             raise NoSuchJob(message, hint="`funker jobs ls` lists them.")
         if len(matches) > 1:
             hint = f"Use an id: {', '.join(f'{job.id} ({job.function})' for job in matches[:3])}."
@@ -249,7 +253,7 @@ class JobsContext:
 
     async def can_access_all(self, caller: str) -> bool:
         """Whether the caller's key may see and modify the jobs of all callers."""
-        return caller in ("", CONTROL) or covers(await self.history.grants(caller), FLEET)
+        return caller == CONTROL or covers(await self.history.grants(caller), FLEET)
 
     async def wait_until_finished(self, id: str, caller: str, wait_s: float) -> Job:
         """Long-poll a job: return it once it has finished, or after `wait_s` seconds."""

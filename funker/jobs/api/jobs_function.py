@@ -3,8 +3,8 @@
     funker.call("funker.jobs", do="submit", function="add", value={"x": 1})
 
 Each request is a class in one of the `*_requests` modules, with its parameters as fields. Callers
-can see and modify only their own jobs. The controller's key, the key for stack files, and keys that
-may call `funker.fleet` have access to all jobs.
+can see and modify only their own jobs. The controller, the command line, and keys that may call
+`funker.fleet` have access to all jobs.
 """
 
 from __future__ import annotations

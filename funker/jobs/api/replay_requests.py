@@ -7,6 +7,8 @@ from base64 import b64encode
 from functools import partial
 from typing import Any
 
+from pydantic import Field
+
 from funker.jobs.api.context import JobsContext, JobsRequest
 from funker.jobs.db import images
 from funker.jobs.queue import patches, waiting_places
@@ -27,7 +29,7 @@ _MAX_RESULT_BYTES = 8 * 1024 * 1024
 class _FunctionRequest(JobsRequest):
     """A request that only the function, its canary, or a key with access to all jobs, may make."""
 
-    function: str
+    function: str = Field(min_length=1)
 
     async def authorize(self, jobs: JobsContext, call: Call) -> None:
         is_own = self.function in (call.caller, await jobs.owner(call.caller))

@@ -19,7 +19,7 @@ from funker.protocol.errors import (
     CallError,
     RouterUnavailable,
 )
-from funker.protocol.key_permissions import FLEET, covers, covers_metrics
+from funker.protocol.key_permissions import CONTROL, FLEET, covers, covers_metrics
 from funker.protocol.messages import Call, Result
 from funker.service.builtin_request import Request
 from funker.spec.policies.allowed_ips import refusing
@@ -124,6 +124,11 @@ class Viewer(NamedTuple):
     gzip: bool
     #: The functions whose allow lists refuse the client.
     hidden: frozenset[str]
+
+    @property
+    def is_operator(self) -> bool:
+        """Whether this is the command line, or a program of the local controller's owner."""
+        return self.name in ("", CONTROL) and covers(self.grants, FLEET)
 
     def can_see(self, function: str) -> bool:
         return function not in self.hidden and covers(self.grants, function)

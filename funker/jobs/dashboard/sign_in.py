@@ -11,7 +11,6 @@ from funker.protocol.errors import (
     Unauthorized,
 )
 from funker.protocol.http_tokens import APP_CREDENTIAL_PREFIX
-from funker.protocol.key_permissions import CONTROL
 from funker.protocol.messages import Call
 from funker.service.builtin_request import Request, read_request
 
@@ -34,7 +33,7 @@ class Invite(DashboardRequest):
     async def handle(self, context: DashboardContext, viewer: Viewer) -> object:
         if self.token.startswith(APP_CREDENTIAL_PREFIX):
             raise Unauthorized(f"the key {viewer.name} may not invite users to apps")
-        if self.lasts > sign_in_codes.DEFAULT_LIFETIME_S and viewer.name not in ("", CONTROL):
+        if self.lasts > sign_in_codes.DEFAULT_LIFETIME_S and not viewer.is_operator:
             raise Unauthorized(f"the key {viewer.name} may not create long-lived sign-in links")
         code = await context.store_thread.run(
             lambda store: sign_in_codes.add(store, self.token, self.lasts)
@@ -52,7 +51,7 @@ class InviteToApp(DashboardRequest):
     lasts: float = Field(gt=0, le=30 * 86_400)
 
     async def handle(self, context: DashboardContext, viewer: Viewer) -> object:
-        if viewer.name not in ("", CONTROL):
+        if not viewer.is_operator:
             raise Unauthorized(f"the key {viewer.name} may not invite users to apps")
         secret = APP_CREDENTIAL_PREFIX + self.credential
         code = await context.store_thread.run(

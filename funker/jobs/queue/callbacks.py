@@ -96,8 +96,16 @@ def create(job: Job, ended: Transition, now: float, *, max_body: int = MAX_BODY)
         if len(body) > max_body:
             size = len(ended.answer or b"")
             body = json.dumps(summary | {"content_type": ended.answer_type, "size": size}).encode()
-        parent_call_id = retries.call_id(job)
-        return [NewJob(job.callback, body, source=source, caller=job.caller, parent=parent_call_id)]
+        return [
+            NewJob(
+                job.callback,
+                body,
+                source=source,
+                caller=job.caller,
+                is_joint=job.is_joint,
+                parent=retries.call_id(job),
+            )
+        ]
     outcome = serialize.outcome(job, ended)
     if isinstance(outcome, Error):
         status = outcome.status or CODES.get(outcome.code, CallError).status
@@ -130,6 +138,7 @@ def create(job: Job, ended: Transition, now: float, *, max_body: int = MAX_BODY)
             content_type,
             source=source,
             caller=job.caller,
+            is_joint=job.is_joint,
             retries=WEBHOOK_RETRIES,
             http=json.dumps(request),
         )

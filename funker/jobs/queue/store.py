@@ -122,6 +122,8 @@ class NewJob(NamedTuple):
     debounce: str = ""
     #: Whether the job counts as a run of its function's schedule. See `scheduling.schedule_runs`.
     is_manual_run: bool = False
+    #: If there is no `caller`: whether the job may also be the command line's. See `joint_jobs`.
+    is_joint: bool = False
 
 
 class Job(NamedTuple):
@@ -172,6 +174,7 @@ class Job(NamedTuple):
     is_in_canary: bool = False
     awaits_predecessor: bool = False
     is_due: bool = False
+    is_joint: bool = False
 
     @property
     def scheduled_at(self) -> int:
@@ -785,13 +788,18 @@ def _of_jobs(*conditions: sa.ColumnElement[bool]) -> sa.ColumnElement[bool]:
 
 
 def _filters(function: str, caller: str | None) -> list[sa.ColumnElement[bool]]:
-    """Return filters for a function's and a caller's jobs. "" and None respectively match all."""
-    of_function = [_c.function == function] if function else []
-    return of_function if caller is None else [*of_function, _c.caller == caller]
+    """Return filters for a list of a function's and a caller's jobs. "" and None match all."""
+    filters = [_c.function == function] if function else []
+    if caller is not None:
+        filters.append(_c.caller == caller)
+    if caller == "":
+        filters.append(~_c.is_joint)
+    return filters
 
 
 def _same_debounce_key(job: NewJob) -> list[sa.ColumnElement[bool]]:
-    return [_c.debounce == job.debounce, *_filters(job.function, job.caller), _c.id != job.id]
+    same_scope = (_c.function == job.function, _c.caller == job.caller)
+    return [_c.debounce == job.debounce, *same_scope, _c.id != job.id]
 
 
 def _select_duplicate(job: NewJob) -> sa.Select[str]:

@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 from funker.jobs.queue.scheduling import schedule_runs
 from funker.jobs.queue.serialize import format_time
 from funker.jobs.queue.store import NewJob, Store
+from funker.protocol.key_permissions import CONTROL
 from funker.protocol.status import HealthReport
 from funker.spec import Triggers
 from funker.spec.policies.schedule import Schedule
@@ -176,4 +177,4 @@ def metadata_key(name: str) -> str:
 
 def _scheduled_job(name: str, tick: int) -> NewJob:
     """Build the job for a tick. Its ID is random, because a caller could claim a predictable ID."""
-    return NewJob(name, source=f"schedule:{name}@{tick}")
+    return NewJob(name, source=f"schedule:{name}@{tick}", caller=CONTROL)

@@ -449,7 +449,10 @@ class CallStates:
         if call.message.probe and self._is_url_check(call):
             caller_name = ""
         call.caller_name = caller_name
-        forwarded = _dispatch_frames(call, replica, caller_name, self._limits.body, now)
+        is_operator = self._access.has_operator_token(call.caller.peer, call.message.credential)
+        forwarded = _dispatch_frames(
+            call, replica, caller_name, self._limits.body, now, is_operator=is_operator
+        )
         self.actions += [LogDispatch(call.id, replica.peer), Send(replica.peer, forwarded, call.id)]
         self.send_deferred_acks(replica)
 
@@ -1160,7 +1163,7 @@ def _remaining_ms(call: OpenCall, now: float) -> int:
 
 
 def _dispatch_frames(
-    call: OpenCall, replica: Replica, caller: str, max_body: int, now: float
+    call: OpenCall, replica: Replica, caller: str, max_body: int, now: float, *, is_operator: bool
 ) -> list[bytes]:
     """Build the CALL frames for this replica. `caller` is the name of the caller's key.
 
@@ -1173,7 +1176,12 @@ def _dispatch_frames(
     frames = [
         b"CALL",
         encode_call_header(
-            message, replica.address, deadline_ms=remaining_ms, attempt=call.attempt, caller=caller
+            message,
+            replica.address,
+            deadline_ms=remaining_ms,
+            attempt=call.attempt,
+            caller=caller,
+            is_operator=is_operator,
         ),
     ]
     if message.body is not None:

@@ -32,6 +32,7 @@ _ROUTER_FIELDS = {
     "credential",
     "access_tag",
     "caller",
+    "operator",
     "lease",
     "affinity",
     "in_canary",
@@ -51,7 +52,13 @@ def encode_address(function: str, session: str, link: int) -> bytes:
 
 
 def encode_call_header(
-    call: Call, address: bytes, *, deadline_ms: int, attempt: int, caller: str = ""
+    call: Call,
+    address: bytes,
+    *,
+    deadline_ms: int,
+    attempt: int,
+    caller: str = "",
+    is_operator: bool = False,
 ) -> bytes:
     """Encode a CALL header. `address` comes from `encode_address`. The deadline is relative."""
     values = call.__dict__
@@ -64,6 +71,8 @@ def encode_call_header(
         fields["attempt"] = attempt
     if caller:
         fields["caller"] = caller
+    if is_operator:
+        fields["operator"] = True
     rest = b"," + _encode_fields(fields) if fields else b""
     return b'{"id":"%s",%s,"deadline_ms":%d%s}' % (call.id.encode(), address, deadline_ms, rest)
 

@@ -37,7 +37,9 @@ STORE_LABEL = "funker.store"
 GATEWAY_SECRET = f"{GATEWAY}-key"
 #: The swarm secret with which the gateway's own Caddy authenticates its requests to the gateway.
 CADDY_SECRET = "funker-caddy-key"  # noqa: S105
-KEY_SECRETS = (ROUTER_SECRET, CLIENT_SECRET, GATEWAY_SECRET, CADDY_SECRET)
+#: The swarm secret with the token of `funker.protocol.anchors.operator_token`.
+ANCHOR_SECRET = "funker-anchor-key"  # noqa: S105
+KEY_SECRETS = (ROUTER_SECRET, CLIENT_SECRET, GATEWAY_SECRET, CADDY_SECRET, ANCHOR_SECRET)
 #: The key that encrypts certificates between the nodes of `--https-nodes`.
 SYNC_SECRET = "funker-caddy-sync-key"  # noqa: S105
 
@@ -51,6 +53,7 @@ def ensure(engine: Engine) -> list[str]:
     Raises `MissingResource` if the router's secret and the client secret aren't a pair.
     """
     lines = _ensure_secret(engine, CADDY_SECRET, make_caddy_key())
+    lines += _ensure_secret(engine, ANCHOR_SECRET, token_hex(32))
     if not _pair(engine):
         return [*_create(engine), *lines]
     deadline = time.monotonic() + _PAIR_TIMEOUT_S

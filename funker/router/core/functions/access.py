@@ -11,6 +11,8 @@
   functions that have public paths. It checks the path itself, because the router doesn't see the
   requests of a reservation.
 - A key sees the records of its own calls. Those of others need a grant for `funker.fleet`.
+- On a swarm, the shared key sees all jobs and calls only with the operator token, which the command
+  line sends. The local backend has no such token, because only its owner has the shared key.
 - An adopted service is served only by stand-ins, and called only from a gateway's proxy port.
 - A new router doesn't reject keys prematurely. It has all keys after the first catalogue, and all
   tokens once replicas have had time to join. Until then, a call with an unknown key is `UNDECIDED`
@@ -64,7 +66,7 @@ def fingerprint(public: str) -> bytes:
 class Access:
     """All known keys. If `static_keys` is None, authentication is off and everything is allowed."""
 
-    def __init__(self, static_keys: Iterable[Key] | None = None) -> None:
+    def __init__(self, static_keys: Iterable[Key] | None = None, operator_token: str = "") -> None:
         self.is_open = static_keys is None
         #: Number of messages that were rejected because of their key.
         self.refused = 0
@@ -75,6 +77,8 @@ class Access:
         #: The names of the adopted services.
         self.adopted: Collection[str] = frozenset()
         self._static_keys = {fingerprint(key.public): key for key in static_keys or ()}
+        self._shared_key = next((key for key in self._static_keys.values() if not key.name), None)
+        self._operator_token = operator_token
         #: The functions that are public, or have public paths.
         self._open_functions: set[str] = set()
         self._keys = dict(self._static_keys)
@@ -135,6 +139,12 @@ class Access:
             self._credentials[peer[:FINGERPRINT_BYTES]] = credential
             self._tokens.setdefault(credential, key)
 
+    def has_operator_token(self, peer: bytes, credential: str) -> bool:
+        """Return whether the peer has the shared key, and has sent the operator token."""
+        if not credential or credential != self._operator_token:
+            return False
+        return self._keys.get(peer[:FINGERPRINT_BYTES]) is self._shared_key
+
     def is_same_owner(self, peer: bytes, other: bytes) -> bool:
         return self.is_open or peer[:FINGERPRINT_BYTES] == other[:FINGERPRINT_BYTES]
 
@@ -157,8 +167,10 @@ class Access:
         """Return whether the peer may read about the calls of the key `caller`, or of all keys."""
         if (key := self._viewer(peer, credential)) is None:
             return self.is_open
-        is_operator = key in self._static_keys.values()
-        return is_operator or key.may_call(FLEET) or bool(caller and caller == key.name)
+        if key is self._shared_key:
+            return not self._operator_token or self.has_operator_token(peer, credential)
+        is_controller = key in self._static_keys.values()
+        return is_controller or key.may_call(FLEET) or bool(caller and caller == key.name)
 
     def may_serve(self, peer: bytes, function: str) -> bool:
         if function in self.adopted:
@@ -173,7 +185,8 @@ class Access:
         """Return the call grants of the key `name`. Empty unless the peer is the job service."""
         if self.is_open:
             return ("*", f"{RESERVED_PREFIX}*")
-        key = self._caller(peer, "", name)
+        is_shared = not name and self._operator_token
+        key = self._shared_key if is_shared else self._caller(peer, "", name)
         return key.call if key is not None and self.may_serve(peer, JOBS) else ()
 
     def keys_named(self, name: str) -> Sequence[Key]:
@@ -201,7 +214,8 @@ class Access:
 
     def may_become_known(self, peer: bytes, credential: str) -> bool:
         """Return whether the token is unknown, but may still be registered by a replica."""
-        is_token = credential not in ("", PUBLIC_PATH_CREDENTIAL, PROXY_PORT_CREDENTIAL)
+        others = ("", PUBLIC_PATH_CREDENTIAL, PROXY_PORT_CREDENTIAL, self._operator_token)
+        is_token = credential not in others
         return is_token and not self.has_all_tokens and not self.caller(peer, credential)
 
     def may_know_of(self, peer: bytes, credential: str, on_behalf_of: str, function: str) -> bool:

@@ -26,6 +26,7 @@ IDS = ResourceIds(
         "funker-gateway-key": "secret3",
         "funker-store": "secret4",
         "funker-caddy-key": "secret5",
+        "funker-anchor-key": "secret6",
     },
 )
 FILES = ("compose.yaml", "compose.publish.yaml", "compose.http.yaml", "compose.postgresql.yaml")
@@ -70,6 +71,7 @@ def test_the_router_spec_equals_that_of_docker_stack_deploy() -> None:
                 "Command": ["python3", "-m", "funker.router"],
                 "Env": [
                     "FUNKER_ANCHORS=funker-anchor:5573",
+                    "FUNKER_ANCHOR_KEY_FILE=/run/secrets/funker-anchor-key",
                     "FUNKER_HANDOUTS=/run/funker-handouts",
                     "FUNKER_LOG=",
                     "FUNKER_LOG_LEVEL=",
@@ -90,15 +92,11 @@ def test_the_router_spec_equals_that_of_docker_stack_deploy() -> None:
                 "StopGracePeriod": 3_000_000_000,
                 "Secrets": [
                     {
-                        "SecretID": "secret1",
-                        "SecretName": "funker-router-key",
-                        "File": {
-                            "Name": "funker-router-key",
-                            "UID": "0",
-                            "GID": "0",
-                            "Mode": 0o444,
-                        },
+                        "SecretID": IDS.secrets[name],
+                        "SecretName": name,
+                        "File": {"Name": name, "UID": "0", "GID": "0", "Mode": 0o444},
                     }
+                    for name in ("funker-anchor-key", "funker-router-key")
                 ],
                 "Mounts": [DISPATCH_LOG_MOUNT],
             },
@@ -164,11 +162,11 @@ def test_each_component_has_only_its_own_key() -> None:
         for name, spec in specs("compose.yaml").items()
     }
     assert secrets == {
-        "funker_router": ["funker-router-key"],
+        "funker_router": ["funker-anchor-key", "funker-router-key"],
         "funker_reconciler": ["funker-router-key"],
         "funker_jobs": ["funker-router-key"],
         "funker_gateway": ["funker-gateway-key"],
-        "funker_anchor": ["funker-client-key"],
+        "funker_anchor": ["funker-anchor-key", "funker-client-key"],
     }
 
 

@@ -107,14 +107,14 @@ def test_another_database_than_the_stored_one_is_an_error(engine) -> None:
 
 def test_the_controllers_keys_are_created_once(engine) -> None:
     created = secrets.ensure(engine)
-    assert len(created) == 4
+    assert len(created) == 5
     assert engine.names() == {
         *("funker-router-key", "funker-client-key", "funker-gateway-key"),
-        *("funker-gateway-funker-key", "funker-caddy-key"),
+        *("funker-gateway-funker-key", "funker-caddy-key", "funker-anchor-key"),
     }
     assert secrets.ensure(engine) == []
     assert secrets.dependents(engine) == []
-    assert len(secrets.remove(engine)) == 4
+    assert len(secrets.remove(engine)) == 5
     assert engine.names() == set()
 
 

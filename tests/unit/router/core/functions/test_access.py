@@ -302,3 +302,29 @@ def test_an_adopted_service_is_called_only_from_a_gateway_s_proxy_port(
     error = access.check_call(fingerprint(peer), credential, "wiki")
     assert (error.code, error.function, error.retry_safe) == ("function_not_found", "wiki", True)
     assert ("adopted service" in error.message, "proxy" in error.hint) == (is_told, is_told)
+
+
+@pytest.mark.parametrize(
+    ("token", "credential", "has_token", "is_operator"),
+    [
+        ("t", "t", True, True),
+        ("t", "", False, False),
+        ("t", "x", False, False),
+        ("", "", False, True),
+    ],
+)
+def test_the_shared_key_is_an_operator_s_only_with_the_token_or_if_there_is_none(
+    token: str, credential: str, has_token: bool, is_operator: bool
+) -> None:
+    control = Key(CONTROL, "c" * 40, call=("*", "funker.*"), serve=("funker.*",))
+    shared = Key("", "s" * 40, call=("*", JOBS), serve=("*",))
+    user = Key("ada", "a" * 40, call=("*",))
+    access = Access([control, shared], token)
+    access.update([user], ())
+
+    assert access.has_operator_token(fingerprint(shared.public), credential) is has_token
+    assert access.may_debug(fingerprint(shared.public), credential) is is_operator
+    assert access.check_call(fingerprint(shared.public), credential, "funker.fleet") is not None
+    assert access.grants(fingerprint(control.public), "") == (shared if token else control).call
+    assert not access.has_operator_token(fingerprint(user.public), token)
+    assert not access.may_debug(fingerprint(user.public), token)
