@@ -50,7 +50,7 @@ def urls(backend: FunctionLocator, full_name: str) -> list[str]:
 
 
 def claim_preview_name(backend: Connector, name: str, project: str) -> None:
-    """Claim a new preview function's name, unless a removed function or key has records under it.
+    """Claim a new preview function's name, unless a removed function or key has jobs under it.
 
     Raises `NameTaken`, or `ControllerFailed` if the job service doesn't respond.
     """
@@ -65,7 +65,7 @@ def claim_preview_name(backend: Connector, name: str, project: str) -> None:
         ) from error
     if not response["is_free"]:
         raise NameTaken(
-            f"{name} would get the jobs or recorded calls of a removed function or key",
+            f"{name} would get the jobs or calls of a removed function or key",
             hint="Give the preview another name. If it may have them, let an operator deploy it.",
         )
 

@@ -671,8 +671,8 @@ class Query(Message, kind="QUERY"):
     `lease` with a new `id` for calls of `function` (`funker.telemetry.leased_calls`).
 
     The job service also queries `receipts` (call records), `minutes` (rollups), `contents` (payload
-    samples), `replicas` (changes of replica counts), the `last_projects` of `function`, and the
-    `grants`, the `job_owner` and the `preview_project` of the key named `id`.
+    samples), `replicas` (changes of replica counts), and the `grants`, the `job_owner`, the
+    `record_reader` and the `preview_project` of the key named `id`.
     """
 
     number: Count

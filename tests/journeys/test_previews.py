@@ -311,11 +311,11 @@ def test_a_preview_takes_back_its_own_names_but_not_those_of_removed_others(empt
     assert status == 202
     shop.run("keys", "rm", "pay-6")
     shop.run("deploy", shop.platform.write("def handle(): pass", "web-8"), "--isolation", "none")
-    shop.run("call", "web-8")
+    shop.run("jobs", "result", shop.run("submit", "web-8").stdout.strip())
     shop.run("rm", "-y", "web-8")
 
     for branch, name in ((6, "pay-6"), (8, "web-8")):
-        with pytest.raises(AssertionError, match=f"{name} would get the jobs or recorded calls"):
+        with pytest.raises(AssertionError, match=f"{name} would get the jobs or calls"):
             shop.deploy(branch)
     assert shop.names() == before
 

@@ -13,7 +13,7 @@ from funker.protocol.messages import Call
 class ClaimPreviewName(JobsRequest):
     """Assign a `name` to the previews of a `project` if it `is_free`.
 
-    It isn't while jobs or calls of another function or key remain under that name.
+    It isn't while jobs or running calls of another function or key remain under that name.
     """
 
     do = "claim_preview_name"
@@ -25,17 +25,13 @@ class ClaimPreviewName(JobsRequest):
             raise Unauthorized(f"{call.caller} may not read the jobs of {self.name}")
         status = await jobs.triggers.refresh_preview_names()  # the owner may have just changed
         run, name, project = jobs.store_thread.run, self.name, self.project
-        # The router may still hold the calls of a function that no status has shown.
-        last = await jobs.triggers.router.query("last_projects", function=name)
-        await run(lambda store: preview_names.revoke_from_others(store, last, time.time()))
         if await run(lambda store: preview_names.project_of(store, name)) == project:
             return {"is_free": True}
-        # The calls that a removed function is still serving will be recorded under its name.
+        # A removed function that is still serving calls may yet submit jobs.
         if (function := status.functions.get(name)) and (function.inflight or function.replicas):
             return {"is_free": False}
-        has_jobs = await run(lambda store: preview_names.has_foreign_jobs(store, name, project))
-        if has_jobs or await jobs.history.has_served(name):
+        if await run(lambda store: preview_names.has_foreign_jobs(store, name, project)):
             return {"is_free": False}
-        # A first deploy that fails can leave jobs and calls before any status has the function.
+        # A first deploy that fails can leave jobs before any status has the function.
         await run(lambda store: preview_names.claim(store, name, project, time.time()))
         return {"is_free": True}

@@ -1,7 +1,7 @@
 """Records which function names belong, or last belonged, to the previews of a project.
 
-Jobs and recorded calls refer to functions and keys by name, and outlive them. A preview runs
-untrusted code, so it may take a free name only if nobody else has left anything under that name.
+Jobs refer to functions and keys by name, and outlive them. A preview runs untrusted code, so it may
+take a free name only if nobody else has left jobs under that name.
 """
 
 from __future__ import annotations
@@ -52,16 +52,6 @@ def revoke(store: Database, name: str, project: str, now: float) -> None:
     update = preview_names.update().where(_c.name == name, _c.project == project)
     with store.transaction() as connection:
         connection.execute(update.values(project=_REVOKED, removed_at=now))
-
-
-def revoke_from_others(store: Database, projects: Mapping[str, str | None], now: float) -> None:
-    """Revoke each name unless it belongs to the given project. None stands for no project."""
-    query = sa.select(_c.name, _c.project).where(_c.name.in_(projects), _c.project != _REVOKED)
-    with store.reading() as connection:
-        rows = connection.execute(query).all()
-    for name, project in rows:
-        if project != projects[name]:
-            revoke(store, name, project, now)
 
 
 def project_of(store: Database, name: str) -> str | None:

@@ -11,12 +11,11 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
 import sqlalchemy as sa
 
-from funker.jobs.db import preview_names
 from funker.jobs.db.database import Database, distinct_values
 from funker.jobs.db.schema import metadata
 from funker.protocol.call_record import CallRecord
@@ -130,21 +129,8 @@ class CallHistoryStore:
     def __init__(self, database: Database) -> None:
         self._database = database
 
-    def add(
-        self,
-        records: Sequence[CallRecord],
-        router: RouterProgress,
-        last_projects: Mapping[str, str | None] | None = None,
-    ) -> None:
-        """Store records from a router. If a call finishes more than once, its last record wins.
-
-        A preview first loses each name under which a call was served, unless `last_projects` says
-        that the name was last its project's.
-        """
-        served = {record.function for record in records if record.replica}
-        if served and last_projects is not None:
-            projects = {name: last_projects.get(name) for name in filter(_is_name, served)}
-            preview_names.revoke_from_others(self._database, projects, router.heard_at)
+    def add(self, records: Sequence[CallRecord], router: RouterProgress) -> None:
+        """Store records from a router. If a call finishes more than once, its last record wins."""
         rows = []
         # Write in a fixed order, or two processes storing the same records could deadlock.
         for record in sorted(records, key=lambda record: record.id):
@@ -249,13 +235,6 @@ class CallHistoryStore:
     def functions(self) -> list[str]:
         with self._database.reading() as connection:
             return [*connection.scalars(distinct_values(_c.function))]
-
-    def has_served(self, function: str) -> bool:
-        """Whether a call that reached a replica of the function is on record."""
-        has_replica = _c.record.contains('"replica": "') & ~_c.record.contains('"replica": ""')
-        query = sa.select(sa.exists().where(_c.function == function, has_replica))
-        with self._database.reading() as connection:
-            return bool(connection.scalar(query))
 
     def gaps(self, since: float, current_epoch: str) -> list[Gap]:
         """Return the gaps in the history since a time. `current_epoch` is the live router's."""

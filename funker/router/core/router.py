@@ -312,6 +312,13 @@ class Router:
         is_user_key = any(each.token for each in keys)
         return {"project": None if is_user_key else self._names.environments.preview_project(key)}
 
+    def record_reader(self, caller: str) -> str:
+        """Return the key that may read the records of this caller's calls, or "" if none may.
+
+        A preview may not, because another function or key may have had its name before.
+        """
+        return caller if self._names.environments.preview_project(caller) is None else ""
+
     def job_capacities(
         self, peer: bytes, backlogs: Mapping[str, Backlog], now: float
     ) -> dict[str, JobCapacity]:

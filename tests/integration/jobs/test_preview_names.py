@@ -4,17 +4,15 @@ from __future__ import annotations
 
 import os
 import signal
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager
 
 import pytest
 
 from funker.backends.errors import ControllerFailed, NameTaken
-from funker.backends.propagation import router_status
 from funker.deploy import deployed_environment
 from funker.deploy.keys import create_key
 from funker.names.canaries import canary_of
 from funker.spec.environments import EnvironmentLabel
-from tests.integration.local.conftest import kill
 from tests.waiting import until
 
 
@@ -37,34 +35,6 @@ def test_a_name_is_refused_while_the_job_service_does_not_respond(running_machin
     deployed_environment.claim_preview_name(backend, "pay-6", "shop")
 
 
-@pytest.mark.parametrize("project", ["shop", "blog", None])
-def test_a_preview_loses_its_name_to_a_function_that_the_job_service_missed(
-    running_machine, project
-):
-    machine, name = running_machine, f"pay-{project}".lower()
-
-    def deploy(project):
-        preview = EnvironmentLabel(project, "preview/6", name[3:], ("pay",), branch="6")
-        machine.deploy("def handle(): pass", name, labels=preview.label() if project else {})
-
-    def stored_calls():
-        return machine.call("funker.jobs", do="calls", function=name)["calls"]
-
-    deploy("shop")
-    deployed_environment.claim_preview_name(machine.backend, name, "shop")
-    with stopped_job_service(machine):
-        machine.backend.remove(name)
-        deploy(project)
-        machine.call(name)
-        machine.backend.remove(name)
-    until(stored_calls, "the record")
-    kill(machine.controller()["router"])  # now only the job store knows whose call that was
-    until(stored_calls, "another router")
-    until(lambda: router_status(machine.backend).has_catalogue, "its catalogue")
-    with nullcontext() if project == "shop" else pytest.raises(NameTaken, match="recorded calls"):
-        deployed_environment.claim_preview_name(machine.backend, name, "shop")
-
-
 def test_a_name_is_refused_while_a_removed_function_serves_its_first_call(running_machine):
     machine = running_machine
     started, released = machine.sources / "started", machine.sources / "released"
@@ -80,7 +50,7 @@ def test_a_name_is_refused_while_a_removed_function_serves_its_first_call(runnin
     until(started.exists, "the call")
     machine.backend.remove("pay-7", wait=False)
     try:
-        with pytest.raises(NameTaken, match="recorded calls"):
+        with pytest.raises(NameTaken, match="jobs or calls"):
             deployed_environment.claim_preview_name(machine.backend, "pay-7", "shop")
     finally:
         released.touch()

@@ -10,7 +10,8 @@
 - Both a gateway and the job service may call public functions for anyone. A gateway may also call
   functions that have public paths. It checks the path itself, because the router doesn't see the
   requests of a reservation.
-- A key sees the records of its own calls. Those of others need a grant for `funker.fleet`.
+- A key sees the records of its own calls, unless it is a preview's. Those of others need a grant
+  for `funker.fleet`.
 - On a swarm, the shared key sees all jobs and calls only with the operator token, which the command
   line sends. The local backend has no such token, because only its owner has the shared key.
 - An adopted service is served only by stand-ins, and called only from a gateway's proxy port.

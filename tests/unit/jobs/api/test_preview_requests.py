@@ -1,4 +1,4 @@
-"""Which names a preview may take, given the jobs and calls that remain under them."""
+"""Which names a preview may take, given the jobs that remain under them."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from funker.jobs.api import jobs_function, owner_check
 from funker.jobs.api.context import JobsContext
 from funker.jobs.db import preview_names
 from funker.jobs.history.collector import CallHistory
-from funker.jobs.history.records import CallHistoryStore, RouterProgress
+from funker.jobs.history.records import CallHistoryStore, HistoryQuery, RouterProgress
 from funker.jobs.queue import owners
 from funker.jobs.queue.store import NewJob, State, Store, Transition
 from funker.jobs.queue.store_thread import StoreThread
@@ -28,7 +28,6 @@ from funker.protocol.key_permissions import CONTROL, FLEET, JOBS, Key, function_
 from funker.protocol.messages import Call
 from funker.router.core.functions.catalogue import Catalogue
 from funker.router.core.router import Router
-from funker.router.core.stats.last_projects import LastProjects
 
 NAME = "send-mail"
 SIBLING = "web-mail"
@@ -44,14 +43,10 @@ class JobService:
         self._calls = CallHistoryStore(store)
         self._status = {"snapshot_age_s": 0.0}
         self._router = Router(epoch="epoch", now=0.0)
-        self._calls_in_router: list[CallRecord] = []
-        self._last_projects = LastProjects()
         #: Why the job service can't record the router's functions, if it can't.
         self.fault = ""
 
         async def query(what, function="", id="", **_):
-            if what == "calls":
-                return [r.to_json() for r in self._calls_in_router if r.function == function]
             if what == "function":
                 return {"function": function}
             if what == "job_owner":
@@ -60,8 +55,8 @@ class JobService:
                 return {NAME: ["billing", JOBS, FLEET], "revoked": []}.get(id, [JOBS])
             if self.fault == "failed query":
                 raise RouterUnavailable("no response")
-            if what == "last_projects":
-                return self._last_projects.of([function])
+            if what == "record_reader":
+                return self._router.record_reader(id)
             if what == "preview_project":
                 return self._router.preview_project(id)
             return {"snapshot_age_s": None} if self.fault == "new router" else self._status
@@ -70,7 +65,7 @@ class JobService:
         self.start()
 
     def start(self):
-        router = SimpleNamespace(query=self._query)
+        router = SimpleNamespace(query=self._query, routers={})
         runner = SimpleNamespace(
             update_function=lambda *_: None, run_and_wake=self.thread.run, wake=lambda: None,
             policies={},
@@ -87,18 +82,7 @@ class JobService:
             for name in ("billing", *names)
         }
         self._status["environments"] = [each.to_json() for each in environments]
-        self._last_projects.on_catalogue(self._status["functions"], environments)
         await self._triggers.refresh_status()
-
-    async def missed(self, project="", is_preview=True):
-        """Let the router list a function that no status shows."""
-        self._last_projects.on_catalogue([NAME], environments_of([NAME], project, is_preview))
-
-    async def unlisted_replica(self):
-        self._last_projects.on_seen(NAME)
-
-    async def new_router(self):
-        self._last_projects, self._calls_in_router = LastProjects(), []
 
     async def send(self, caller, do, **fields):
         body = json.dumps({"do": do, **fields}).encode()
@@ -132,15 +116,10 @@ class JobService:
     async def job(self, function=NAME, caller="billing", callback=""):
         self.store.add([NewJob(function, caller=caller, callback=callback)], time.time())
 
-    async def call(self, replica="1"):
-        record = CallRecord(secrets.token_hex(16), NAME, "ok", replica, time.time())
-        progress = RouterProgress("epoch", time.time(), 0, 0, False)
-        self._calls.add([record], progress, self._last_projects.of([NAME]))
-
-    async def recent_call(self, replica="1"):
-        """Add a call whose record the job service hasn't fetched yet."""
-        record = CallRecord(secrets.token_hex(16), NAME, "ok", replica, time.time())
-        self._calls_in_router.append(record)
+    async def call(self):
+        record = CallRecord(secrets.token_hex(16), "billing", "ok", "1", time.time(), caller=NAME)
+        self._calls.add([record], RouterProgress("epoch", time.time(), 0, 0, False))
+        return record.id
 
     async def claim(self, project="shop", caller=CONTROL):
         reply = await self.send(caller, "claim_preview_name", name=NAME, project=project)
@@ -164,41 +143,29 @@ def service(tmp_path, monkeypatch, request):
 
 
 PREVIEW, REMOVAL, PRODUCTION = ("preview",), ("run",), ("run", NAME)
-SUBMITS, GETS_JOB, SERVES = ("job", "billing", NAME), ("job",), ("call",)
+SUBMITS, GETS_JOB = ("job", "billing", NAME), ("job",)
 OWN_KEY = function_key(NAME, "function", ("billing", JOBS))
 CANARY_KEY = function_key(f"{NAME}--next", "canary", ("billing", JOBS))._replace(canary_of=NAME)
 KEY_SUBMITS = ("get_job", [USER_KEY])
 FREE = {
     "unused": [],
-    "refused calls": [("call", ""), ("call", None)],
-    "recent refused calls": [("recent_call", ""), ("recent_call", None)],
-    "earlier preview": [PREVIEW, SUBMITS, GETS_JOB, SERVES, ("recent_call",)],
+    "earlier preview": [PREVIEW, SUBMITS, GETS_JOB],
     "last calls of a preview": [
-        *(PREVIEW, REMOVAL, SERVES, GETS_JOB),
+        *(PREVIEW, REMOVAL, GETS_JOB),
         ("get_job", [OWN_KEY], "submit", "shop"),
     ],
-    "failed first deploy": [
-        *(("claim",), ("missed", "shop"), SERVES),
-        ("get_job", [CANARY_KEY], "submit", "shop"),
-    ],
-    "preview before a new router": [PREVIEW, SERVES, REMOVAL, ("new_router",)],
-    "missed preview": [PREVIEW, REMOVAL, ("missed", "shop"), SERVES, ("recent_call",)],
-    "missed function without records": [PREVIEW, REMOVAL, ("missed",)],
-    "refused call at a new router": [PREVIEW, SERVES, REMOVAL, ("new_router",), ("call", "")],
-    "function without records": [PRODUCTION],
+    "failed first deploy": [("claim",), ("get_job", [CANARY_KEY], "submit", "shop")],
+    "function without jobs": [PRODUCTION, ("call",)],
 }
 TAKEN = {
     "key": [SUBMITS],
-    "recent call": [("recent_call",)],
     "function with a job": [PRODUCTION, GETS_JOB],
-    "function with a call": [PRODUCTION, SERVES],
-    "function with a recent call": [PRODUCTION, ("recent_call",)],
     "callback of a waiting job": [("job", "orders", "billing", NAME)],
     "staging": [("staging",), GETS_JOB],
     "preview of another project": [("preview", "blog"), GETS_JOB],
     "key after a preview": [PREVIEW, REMOVAL, KEY_SUBMITS],
     "function after a preview": [PREVIEW, REMOVAL, PRODUCTION, GETS_JOB],
-    "function in place of a preview": [PREVIEW, PRODUCTION, SERVES],
+    "function in place of a preview": [PREVIEW, PRODUCTION, GETS_JOB],
     "key after a claim": [("claim",), KEY_SUBMITS],
     "key, then an older status": [PREVIEW, KEY_SUBMITS, ("run", "other"), PREVIEW],
     "key beside a preview": [PREVIEW, ("get_job", [OWN_KEY, USER_KEY], "submit", "shop")],
@@ -208,46 +175,24 @@ TAKEN = {
     "unlisted preview of another project": [PREVIEW, ("get_job", [OWN_KEY], "submit", "blog")],
     "function after a claim": [("claim",), PRODUCTION, GETS_JOB],
     "refused claim": [GETS_JOB, ("claim",)],
-    "call of an unknown function": [PREVIEW, REMOVAL, ("new_router",), SERVES],
 }
 
 
 @pytest.mark.parametrize("history", [*FREE, *TAKEN])
-async def test_a_name_is_free_unless_others_have_left_records(service, history):
+async def test_a_name_is_free_unless_others_have_left_jobs(service, history):
     for action, *arguments in (*(FREE | TAKEN)[history], REMOVAL):
         await getattr(service, action)(*arguments)
     assert await service.claim() == (history in FREE)
 
 
-@pytest.mark.parametrize(
-    "successor",
-    [("missed",), ("missed", "blog"), ("missed", "shop", False), ("unlisted_replica",)],
-    ids=["production", "another project", "staging", "unlisted"],
-)
-@pytest.mark.parametrize("is_stored", [False, True])
-async def test_the_calls_of_a_function_that_no_status_showed_take_the_name(
-    service, successor, is_stored
-):
-    await service.preview()
-    await service.run()
-    await getattr(service, successor[0])(*successor[1:])
-    if is_stored:
-        await service.call()
-        await service.new_router()
-    else:
-        await service.recent_call()
-    assert not await service.claim()
-
-
-@pytest.mark.parametrize("service", ["sqlite", "postgresql"], indirect=True)
-async def test_only_calls_that_another_function_served_revoke_a_name(service):
-    await service.preview()
-    await service.call()
-    await service.missed()
-    await service.call(replica="")
-    assert preview_names.project_of(service.store, NAME) == "shop"
-    await service.call()
-    assert preview_names.project_of(service.store, NAME) is None
+@pytest.mark.parametrize("is_preview", [False, True])
+async def test_a_preview_reads_no_record_that_has_its_name(service, is_preview):
+    id = await service.call()
+    await service.get_job([OWN_KEY], "submit", "shop", is_preview)
+    history, viewer = service._jobs.history, {"caller": NAME, "grants": ["billing"]}
+    page = await history.find(HistoryQuery(), function="", **viewer)
+    found = (page["calls"], await history.find_one(id, **viewer), await history.tree(id, **viewer))
+    assert [bool(each) for each in found] == [not is_preview] * 3
 
 
 @pytest.mark.parametrize("service", ["sqlite", "postgresql"], indirect=True)
@@ -273,7 +218,7 @@ async def test_a_claim_fails_while_the_last_owner_of_the_name_is_unknown(
         if fault == "failed write":
             patch.setattr(preview_names, "record", fail_to_write)
         await service.run(NAME)
-        await service.call()
+        await service.job()
         with pytest.raises(FunkerError, match=r"no response|no list of functions|disk is full"):
             await service.claim()
     assert not await service.claim()

@@ -27,8 +27,8 @@ class FakeRouter:
         self.routers = {ROUTER.epoch: 1}
 
     async def query(self, what: str, *, id: str) -> Sequence[str]:
-        assert (what, id) == ("grants", "shop")
-        return self.grants
+        assert id == "shop"
+        return {"grants": self.grants, "record_reader": id}[what]
 
 
 async def visible_calls(store: Store, *grants: str, function: str = "") -> list[str]:
