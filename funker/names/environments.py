@@ -118,6 +118,15 @@ class Environments:
             if environment is source or environment.project != source.project
         ]
 
+    def default_event_targets(self, functions: Iterable[str]) -> list[Environment]:
+        """Return the environments that receive the events that name none. Empty for production.
+
+        If all `functions` are those of `dev` and `run`, which need no suffix, nothing is deployed.
+        The events are then meant for them.
+        """
+        is_only_dev = all((each := self.of(name)) and not each.suffix for name in functions)
+        return [*self._all] if is_only_dev else []
+
     def receives_events(self, function: str, environments: Collection[Environment]) -> bool:
         """Whether the function receives events sent to `environments` (empty for production).
 
@@ -125,7 +134,5 @@ class Environments:
         order must not send a real email.
         """
         if (function_environment := self._by_function.get(function)) is not None:
-            # Without a suffix, the functions of `dev` stand in for production's.
-            stands_in = not (function_environment.suffix or environments)
-            return stands_in or function_environment in environments
+            return function_environment in environments
         return not environments or any(function in each.shared for each in environments)

@@ -199,7 +199,11 @@ class TriggeredJobs:
         if len(named) > 1 and named[0].is_preview:
             hint = f"Name the project, too: {named[0].qualified_name}."
             raise SpecError("environment", f"several projects have {environment}", hint=hint)
-        return named or self.environments.event_targets(call.service, call.caller)
+        return (
+            named
+            or self.environments.event_targets(call.service, call.caller)
+            or self.environments.default_event_targets(self._functions)
+        )
 
     async def _refresh(self) -> None:
         await self.refresh_status()

@@ -67,17 +67,21 @@ def test_without_a_terminal_nothing_starts(machine, shop, command):
     assert "  dev:\n    env:\n      DATABASE: <value>\n" in refused.stderr
 
 
-def test_calls_and_events_don_t_reach_deployed_functions(machine):
+def test_no_call_or_event_crosses_between_dev_and_deployed_functions(machine):
+    def receivers(*options):
+        published = machine.funker.ok("publish", "order.made", "--json", *options).json
+        return {job["function"] for job in published}
+
     machine.up()
     subscriber = ("--subscribe", "order.made")
-    machine.funker.ok("deploy", machine.write("def handle(): ...", "mail"), *subscriber)
     with dev_processes(machine.environ, machine.sources) as dev:
         server = dev(machine.write(CART, "cart"), *subscriber, cwd=machine.sources)
         server.wait_for("cart is up")
+        assert receivers() == {"cart"}  # there is no production yet
+        machine.funker.ok("deploy", machine.write("def handle(): ...", "mail"), *subscriber)
         assert "may not call mail" in machine.funker("call", "cart", "do=call").stderr
         assert machine.funker.ok("call", "cart", "do=publish").json == ["cart"]
-        published = machine.funker.ok("publish", "order.made", "--json").json
-        assert {job["function"] for job in published} == {"cart", "mail"}
+        assert (receivers(), receivers("--environment=dev")) == ({"mail"}, {"cart"})
 
 
 def test_an_answer_on_a_terminal_is_written_into_the_file(machine, shop):
