@@ -40,6 +40,8 @@ ROLLOUT_LABEL = "funker.rollout-of"
 OPERATION_LABEL = "funker.operation-of"
 #: Marks a config with a hold of `funker wake`. The value is the function's or service's name.
 HOLD_LABEL = "funker.hold-of"
+#: Marks a config that names the project that first used a volume. The value is the volume's name.
+VOLUME_PROJECT_LABEL = "funker.project-of-volume"
 #: Marks the config with the state of notifications.
 ALERTS_LABEL = "funker.alerts"
 #: Marks the config with the state of scheduled backups.
@@ -301,6 +303,15 @@ class StoreBackend:
     def clear_pending_deploy(self, function: str) -> None:
         for item in self._store.items("config", PENDING_LABEL, function):
             self._store.remove(item)
+
+    def volume_projects(self) -> dict[str, str]:
+        items = self._store.items("config", VOLUME_PROJECT_LABEL)
+        return {item.labels[VOLUME_PROJECT_LABEL]: item.content.decode() for item in items}
+
+    def claim_volume(self, volume: str, project: str) -> None:
+        # A volume's name can be a template, which a config's name can't.
+        name = f"funker-project-of-{hashlib.sha256(volume.encode()).hexdigest()[:20]}"
+        self._store.put("config", name, project.encode(), {VOLUME_PROJECT_LABEL: volume})
 
     def notification_state(self) -> bytes:
         return self._read_config(ALERTS_LABEL)

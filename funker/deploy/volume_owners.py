@@ -1,4 +1,4 @@
-"""Decides whether a project may mount a volume, from the functions that mount it now. Pure."""
+"""Decides whether a project may mount a volume, from who mounts it and who did so first. Pure."""
 
 from __future__ import annotations
 
@@ -13,9 +13,15 @@ from funker.spec.function import FunctionSettings
 
 
 def require_own_volumes(
-    project: Project, functions: Collection[DesiredFunction], deployed: Mapping[str, FunctionSpec]
+    project: Project,
+    functions: Collection[DesiredFunction],
+    deployed: Mapping[str, FunctionSpec],
+    claims: Mapping[str, str],
 ) -> None:
-    """Raise `NameTaken` if a function would get another's volume, or lose its own."""
+    """Raise `NameTaken` if a function would get another's volume, or lose its own.
+
+    `claims` has the project that first used each volume, whose functions may be gone.
+    """
     users: dict[str, dict[str, Owner]] = {}
     for name, spec in deployed.items():
         for volume in () if temporary_owner(spec.labels) else _volumes(spec):
@@ -28,7 +34,15 @@ def require_own_volumes(
             owners = users.get(volume, {})
             others = {name: owner for name, owner in owners.items() if name not in names}
             is_in_use = len(others) < len(owners) or volume in project.external_volumes
+            if claims.get(volume) == project.name:  # other projects have it as an external volume
+                others = {
+                    name: each
+                    for name, each in others.items()
+                    if each.project in ("", project.name)
+                }
             _require_free(volume, claimant, others, is_in_use=is_in_use)
+            if not (owners or is_in_use) and claims.get(volume, project.name) != project.name:
+                raise _of_other_project(volume, Owner(claims[volume], "", ""))
         for volume, owners in users.items():
             is_renamed = volume not in volumes and volume + project.suffix in volumes
             is_own = all(owner == claimant for owner in owners.values())
@@ -39,6 +53,12 @@ def require_own_volumes(
                     hint=f"To keep it, move the mount into the entry of {claimant.environment}. "
                     f"For an empty volume, run `funker rm {function.name}` first.",
                 )
+
+
+def volumes_to_claim(project: Project, functions: Collection[DesiredFunction]) -> set[str]:
+    """Return the volumes that become the project's, unless they have one. It needs a name."""
+    mounted = {volume for function in functions for volume in _volumes(function.config)}
+    return mounted.difference(project.external_volumes) if project.name else set()
 
 
 def _require_free(
@@ -61,11 +81,15 @@ def _require_free(
                 hint=f"Choose another name, or remove {name} first.",
             )
         if not is_same_project and claimant.project not in projects:
-            raise NameTaken(
-                f"the volume {volume} belongs to {owner}",
-                hint="Choose another name. To share its data, add "
-                f"`volumes: {{{volume}: {{external: true}}}}` to funker.yaml.",
-            )
+            raise _of_other_project(volume, owner)
+
+
+def _of_other_project(volume: str, owner: Owner) -> NameTaken:
+    return NameTaken(
+        f"the volume {volume} belongs to {owner}",
+        hint="Choose another name. To share its data, add "
+        f"`volumes: {{{volume}: {{external: true}}}}` to funker.yaml.",
+    )
 
 
 def _volumes(function: FunctionSettings) -> set[str]:

@@ -132,3 +132,11 @@ def test_a_pending_deploy_marker_is_stored_replaced_and_cleared(platform) -> Non
         assert backend.pending_deploys()[name] == note
     backend.clear_pending_deploy(name)
     assert name not in backend.pending_deploys()
+
+
+@on_both_backends
+def test_a_volume_keeps_the_first_project_that_claims_it(platform) -> None:
+    backend, volume = platform.backend, platform.name() + "-{{.Task.Slot}}"
+    for project in ("shop", "blog"):
+        backend.claim_volume(volume, project)
+        assert backend.volume_projects()[volume] == "shop"

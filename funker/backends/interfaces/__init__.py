@@ -25,5 +25,5 @@ rollouts         `RolloutRecords`, for the steps of rollouts, and commands that 
 secrets          `SecretStore`, for `funker secret`
 services         `ServiceManager`, for `funker adopt` and `funker up --traefik`
 versions         `VersionManager`, for `funker versions`, and rollbacks
-volumes          `VolumeManager`, for `funker volume`
+volumes          `VolumeManager`, for `funker volume`; `VolumeClaims`, for `deploy.volume_owners`
 """

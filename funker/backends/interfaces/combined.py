@@ -17,6 +17,7 @@ from funker.backends.interfaces.keys import KeyStore
 from funker.backends.interfaces.pending_deploys import PendingDeployStore
 from funker.backends.interfaces.rollouts import RolloutRecords
 from funker.backends.interfaces.versions import VersionManager
+from funker.backends.interfaces.volumes import VolumeClaims
 
 
 class FunctionLocator(FunctionReader, Addresses, Connector, Protocol):
@@ -57,5 +58,7 @@ class EnvironmentBackend(
     """Tests and removes the functions of a project's environment."""
 
 
-class DeployBackend(RolloutBackend, EnvironmentBackend, ImageBuilder, BackendInfo, Protocol):
+class DeployBackend(
+    RolloutBackend, EnvironmentBackend, ImageBuilder, BackendInfo, VolumeClaims, Protocol
+):
     """Builds and deploys functions."""

@@ -1,4 +1,4 @@
-"""The backend interface for `funker volume`."""
+"""The backend interfaces for `funker volume` and `deploy.volume_owners`."""
 
 from __future__ import annotations
 
@@ -6,6 +6,16 @@ from collections.abc import Callable
 from typing import Protocol
 
 from funker.backends.models import VolumeReport
+
+
+class VolumeClaims(Protocol):
+    """Records the project that first used each volume. Like the volume, this outlives its users."""
+
+    def volume_projects(self) -> dict[str, str]:
+        """Return the name of each claimed volume's project."""
+
+    def claim_volume(self, volume: str, project: str) -> None:
+        """Record the volume's project, unless it has one."""
 
 
 class VolumeManager(Protocol):

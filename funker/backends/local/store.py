@@ -6,6 +6,7 @@ pending/NAME             marks a function that a project deploy has yet to chang
 rollouts/NAME@ITEM       a revision of the record of a function's rollout
 operations/NAME@ITEM     a revision of a function's operation record
 holds/NAME@ITEM          the time until which `funker wake` keeps a function awake
+claims/VOLUME@ITEM       the project that first used a volume
 secrets/BASE.NUMBER      the content of a project's secret, with a digest in `.BASE.NUMBER.digest`
 configs/BASE.NUMBER      the content of a project's config, likewise
 notifications/alerts     the state of notifications
@@ -32,6 +33,7 @@ from funker.backends.labelled_store import (
     PENDING_LABEL,
     ROLLOUT_LABEL,
     VERSION_LABEL,
+    VOLUME_PROJECT_LABEL,
     Item,
     item_name,
 )
@@ -41,11 +43,12 @@ from funker.spec.labels import KEY_LABEL
 
 #: The subdirectory that records unfinished project deploys, with one file per function.
 _PENDING_DIRECTORY = "pending"
-#: The subdirectories with files named FUNCTION@ITEM, by the label of their items.
+#: The subdirectories with files named FUNCTION@ITEM or VOLUME@ITEM, by the label of their items.
 _FUNCTION_DIRECTORIES = {
     ROLLOUT_LABEL: "rollouts",
     HOLD_LABEL: "holds",
     OPERATION_LABEL: "operations",
+    VOLUME_PROJECT_LABEL: "claims",
 }
 
 

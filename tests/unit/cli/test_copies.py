@@ -239,10 +239,13 @@ def test_an_environment_can_be_removed_without_an_entry(run_cli, fake_backend):
     assert run_cli("rm", "-y", "--environment", "staging")[:2] == (0, "app-staging\n")
 
 
-def test_another_project_s_volume_must_be_external(run_cli, fake_backend):
+@pytest.mark.parametrize("is_removed", [False, True])
+def test_another_project_s_volume_must_be_external(run_cli, fake_backend, is_removed):
     blog = {"name": "blog", "functions": {"blog": {"source": "app", "mounts": [VOLUME]}}}
     write("staging", {"mounts": [VOLUME]})
     assert run_cli("deploy")[0] == 0
+    if is_removed:
+        assert run_cli("rm", "-y", "app")[0] == 0
     write("staging", {}, **blog)
     code, _, err = run_cli("deploy")
     assert (code, "the volume data belongs to the project shop" in err) == (2, True)
