@@ -8,15 +8,15 @@ from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 
 from funker.backends import propagation
-from funker.backends.errors import Overtaken
+from funker.backends.errors import Overtaken, Removed
 from funker.backends.interfaces.combined import RolloutBackend
 from funker.backends.models import Deployment
 from funker.backends.route_conflicts import require_free_address
-from funker.deploy import rollout_steps
+from funker.deploy import rollback_spec, rollout_steps
 from funker.deploy.app_url import with_url
 from funker.deploy.replay_check import check_replays
 from funker.names.canaries import canary_of
-from funker.spec.access import Access, Exposure
+from funker.spec.access import Access
 from funker.spec.canary import limited_by_canary
 from funker.spec.rollout import RolloutRecord, canary_id
 from funker.spec.versions import DeployInfo, Version, is_same, rollback_target
@@ -41,19 +41,25 @@ def choose_target(
         ]
 
 
-def check(
-    backend: RolloutBackend, target: Version, *, vacating: Collection[str] = ()
-) -> list[Exposure]:
-    """Return what a version allows beyond the function's access now. Raises `AddressTaken`."""
-    assert target.spec is not None
-    name = target.spec.name
-    functions = backend.functions()
-    require_free_address(target.spec, functions, vacating=vacating)
+def current_access(backend: RolloutBackend, name: str) -> Access:
+    """Return the access that applies now, with the restrictions of a deploy or a canary."""
     state = backend.access(name)
     if state is None:
-        return []
-    canary = next((each.spec for each in functions if each.name == canary_of(name)), None)
-    return Access.of(target.spec).beyond(limited_by_canary(state.current, canary))
+        raise Removed(name)
+    return limited_by_canary(state.current, backend.deployed().get(canary_of(name)))
+
+
+def restorable(backend: RolloutBackend, target: Version) -> Version:
+    """Return the version as a rollback would deploy it now."""
+    assert target.spec is not None
+    name = target.spec.name
+    return rollback_spec.restorable(target, backend.versions(name), current_access(backend, name))
+
+
+def check(backend: RolloutBackend, target: Version, *, vacating: Collection[str] = ()) -> None:
+    """Raise `AddressTaken` if another function has the version's address now."""
+    assert target.spec is not None
+    require_free_address(target.spec, backend.functions(), vacating=vacating)
 
 
 def roll_back(backend: RolloutBackend, target: Version, about: DeployInfo) -> Deployment:
@@ -64,9 +70,11 @@ def roll_back(backend: RolloutBackend, target: Version, about: DeployInfo) -> De
     assert target.spec is not None
     deployed = backend.deployed()
     before = deployed.get(target.spec.name)
-    spec = with_url(backend, target.spec, deployed)
-    with backend.operations.hold("rollback", spec.name):
-        deployment = backend.roll_back(replace(target, spec=spec), about=about)
+    with backend.operations.hold("rollback", target.spec.name):
+        restored = restorable(backend, target)  # now that no other command can change it
+        assert restored.spec is not None
+        spec = with_url(backend, restored.spec, deployed)
+        deployment = backend.roll_back(replace(restored, spec=spec), about=about)
         # Afterwards, because the canary may be all that keeps the replaced version's access
         # narrow. A promotion that has begun ends by itself, since the function has changed.
         with contextlib.suppress(Overtaken):

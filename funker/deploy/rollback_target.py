@@ -4,10 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from funker.project import last_applied
 from funker.spec import FunctionSpec
-from funker.spec.access import FIELDS as ACCESS_FIELDS
-from funker.spec.access import Access
 from funker.spec.settings_table import SETTINGS
 from funker.spec.versions import (
     NoVersion,
@@ -59,17 +56,6 @@ def automatic_target(
                 raise NoVersion(f"version {target.number} of {name} runs the same replicas")
         remaining = (version for version in versions[1:] if version.number != target.number)
         versions = [versions[0], *remaining]
-
-
-def with_access_limit(spec: FunctionSpec, limit: Access) -> FunctionSpec:
-    """Return the spec without what `limit` forbids, also in the options that `--keep` keeps."""
-    limited = Access.of(spec).limited_to(limit).applied_to(spec)
-    changed = {
-        field: getattr(limited, field)
-        for field in ACCESS_FIELDS
-        if getattr(limited, field) != getattr(spec, field)
-    }
-    return limited.changed(labels=last_applied.updated(spec.labels, changed))
 
 
 def _has_same_replicas(spec: FunctionSpec, other: FunctionSpec) -> bool:

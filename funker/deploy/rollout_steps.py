@@ -10,7 +10,7 @@ is raised, so that the step is retried, until the record's deadline.
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 
 from funker.backends import access_change
@@ -31,12 +31,12 @@ from funker.backends.interfaces.rollouts import RolloutRecords
 from funker.backends.route_conflicts import require_free_address
 from funker.deploy.app_url import with_url
 from funker.deploy.replay_check import JobsUnavailable, check_replays
-from funker.deploy.rollback_target import automatic_target, with_access_limit
-from funker.deploy.secret_values import rollback_warnings
+from funker.deploy.rollback_spec import describe_kept, describe_withheld, restorable
+from funker.deploy.rollback_target import automatic_target
 from funker.names.canaries import canary_of
 from funker.protocol.errors import FunctionNotFound, FunkerError
 from funker.spec import FunctionSpec, SpecError
-from funker.spec.access import Access, Exposure, effects_of, options_of
+from funker.spec.access import Access
 from funker.spec.canary import Canary, read_canary
 from funker.spec.rollout import AUTHOR, Outcome, RolloutRecord, canary_id, version_id
 from funker.spec.versions import (
@@ -105,9 +105,9 @@ def restore_stack(fleet: Fleet, record: RolloutRecord, now: float) -> RolloutRec
     if withheld is None:
         return record.end("failed", f"{record.reason}; the previous version is no longer known")
     problem, _, details = record.reason.partition(": ")
-    reason = _with_access_note(f"{problem}, so the previous version is back: {details}", withheld)
+    reason = f"{problem}, so the previous version is back: {details}"
     restored = replace(record, id=record.fallback, started=now, fallback="", last_good="")
-    return restored.end("rolled_back", reason)
+    return restored.end("rolled_back", _with_notes(reason, describe_withheld(withheld)))
 
 
 def _stored(backend: RolloutRecords, record: RolloutRecord) -> RolloutRecord | None:
@@ -158,10 +158,11 @@ def _reject(backend: RolloutBackend, record: RolloutRecord) -> RolloutRecord:
         if record.decided_by:
             about = replace(canary.about, by=record.decided_by, message=record.reason)
         backend.reject(canary.spec, about, at=record.decided)
-    reason = record.reason
-    if reopened := Access.of(current).beyond(record.access):
-        reason += f". {record.function} keeps its wider access: {effects_of(reopened)}"
-    return _removing(record, "aborted", reason)
+    withheld = Access.of(current).beyond(Access.of(canary.spec)) if canary.weight else []
+    if withheld:  # the canary has closed the function, and its removal must not open it again
+        limit = Access.of(canary.spec)
+        backend.update_access(record.function, lambda state: state.prepared_for(limit))
+    return _removing(record, "aborted", "; ".join([record.reason, *describe_withheld(withheld)]))
 
 
 def _remove_canary(backend: RolloutBackend, record: RolloutRecord) -> RolloutRecord:
@@ -230,23 +231,22 @@ def _roll_back(backend: RolloutBackend, record: RolloutRecord, now: float) -> Ro
 
 def _restore_previous(backend: RolloutBackend, record: RolloutRecord, now: float) -> None:
     history = backend.versions(record.function)
-    target = automatic_target(record.function, history, now, is_too_old=backend.has_old_runtime)
-    assert target.spec is not None
     limit = record.access
     if (state := backend.access(record.function)) and state.is_pending:
         limit = limit.limited_to(state.current)  # a killed deploy has restricted it since
-    withheld = Access.of(target.spec).beyond(limit)
-    spec = with_access_limit(target.spec, limit)
+    # A version that differs only in a credential would crash, too.
+    candidates = [restorable(version, history, limit) for version in history]
+    target = automatic_target(record.function, candidates, now, is_too_old=backend.has_old_runtime)
+    spec = target.spec
+    assert spec is not None
     require_free_address(spec, backend.functions())
     if spec.port is not None:
         spec = with_url(backend, spec, backend.deployed())
-    reason = "; ".join([*rollback_warnings(record.function, target, history[0]), record.reason])
-    about = DeployInfo(by=AUTHOR, message=_with_access_note(reason, withheld))
+    kept = describe_kept(history[candidates.index(target)], target)
+    about = DeployInfo(by=AUTHOR, message=_with_notes(record.reason, kept))
     backend.roll_back(replace(target, spec=spec), about=about)
 
 
-def _with_access_note(reason: str, withheld: list[Exposure]) -> str:
-    """Say first that access wasn't widened, because notifications cut off long texts."""
-    if not withheld:
-        return reason
-    return f"the narrower access stays, without {options_of(withheld)}; {reason}"
+def _with_notes(reason: str, notes: Sequence[str]) -> str:
+    """Put the notes first, because notifications cut off long texts."""
+    return "; ".join([*notes, reason])

@@ -548,7 +548,7 @@ class _FunctionState:
             return ""
         options = options_of(withheld)
         if access.is_pending:
-            return f"a deploy has turned off {options}. If it was interrupted, deploy again"
+            return f"a deploy has turned off {options}. If it didn't finish, deploy again"
         if is_limited and not function.stack:
             return f"its canary has turned off {options}"
         return f"it gets {options} once its new replicas have replaced the old ones"

@@ -347,14 +347,8 @@ def _previous_good_version(versions: Sequence[Version]) -> Version | None:
 
 
 def original_of(version: Version, versions: Sequence[Version]) -> Version:
-    """Return the version that a rollback has restored, if it is retained with the same secrets.
-
-    Otherwise return `version`.
-    """
-    original = next((other for other in versions if other.number == version.repeats), version)
-    old, new = original.spec, version.spec
-    has_other_values = old and new and (old.secrets != new.secrets or old.env != new.env)
-    return version if has_other_values else original
+    """Return the version that a rollback has restored, if it is retained, or else `version`."""
+    return next((other for other in versions if other.number == version.repeats), version)
 
 
 def find_rolled_back(

@@ -18,6 +18,7 @@ import pytest
 
 from funker.names.canaries import canary_of
 from funker.spec.access import LABEL as RESTRICTED_ACCESS
+from funker.spec.versions import DeployInfo
 from tests.backend_cases import local, on_a_swarm, on_backends, on_both_backends, swarm
 from tests.journeys.access import APP, SETTINGS, TRUSTED_PROXIES, App, Reconciler
 from tests.processes import processes_with
@@ -161,8 +162,14 @@ def rollback(change):
     app = change.app
     change.start_with(change.new, change.old)
     with app.under_load():
-        done = change.run(lambda: app.funker("rollback", app.name), before=2, after=1)
-    assert (f"version 1 opens {app.name} again" in done.stderr) == (change.new == "wide")
+        if change.new == "narrow":
+            done = change.run(lambda: app.funker("rollback", app.name), before=2, after=1)
+        else:
+            with change.reconciler_paused_if_down():
+                done = app.funker.ok("rollback", app.name)
+            app.until_settled(1, is_wide=False)
+            assert not any(response.is_wide for response in app.anonymous)
+    assert ("the narrower access stays, without `--" in done.stderr) == (change.new == "wide")
 
 
 def automatic_rollback(change):
@@ -200,9 +207,9 @@ def canary(change):
         with change.reconciler_paused_if_down():
             assert not app.request().is_wide
             done = app.funker.ok("rollback", app.name)
-        assert ("is open again" in done.stderr) == (change.old == "wide")
+        assert ("the narrower access stays" in done.stderr) == (change.old == "wide")
         assert command.wait(WAIT_TIMEOUT_S) == 1
-        app.until_settled(1, is_wide=change.old == "wide")
+        app.until_settled(1, is_wide=False)
 
 
 def promotion(change):
@@ -226,8 +233,8 @@ def abort(change):
             pass
         _, stderr = command.communicate(timeout=WAIT_TIMEOUT_S)
         assert (command.returncode, b"canary aborted" in stderr) == (1, True), stderr
-        assert (b"keeps its wider access" in stderr) == (change.old == "wide")
-        app.until_settled(1, is_wide=change.old == "wide")
+        assert (b"the narrower access stays" in stderr) == (change.old == "wide")
+        app.until_settled(1, is_wide=False)
     assert canary_of(app.name) not in change.platform.backend.deployed()
     assert [version.number for version in change.platform.backend.versions(app.name)] == [3, 2, 1]
 
@@ -344,7 +351,7 @@ def test_narrowed_access_stays_after_a_killed_deploy_and_is_undone_after_ctrl_c(
         until(lambda: not app.request().is_wide, "narrower access")
         command.send_signal(interruption)
     if stays_closed:
-        hint = "a deploy has turned off `--public`. If it was interrupted, deploy again"
+        hint = "a deploy has turned off `--public`. If it didn't finish, deploy again"
         until(lambda: hint in app.funker.ok("ls").stderr, "the hint")
         app.until_settled(1, is_wide=False)
         planned = app.deploy(1, "narrow", "--keep", "--dry-run")
@@ -369,7 +376,7 @@ def test_no_canary_starts_if_its_narrower_access_cannot_be_enforced(
 
 
 @pytest.mark.parametrize("command", ["rollback {app} 1", "rm -y {app}--next"])
-def test_removing_a_private_canary_warns_that_the_app_becomes_public(platform, new_app, command):
+def test_only_removing_a_private_canary_by_name_opens_the_app_again(platform, new_app, command):
     app = new_app()
     change = Change(platform, app, "narrowed")
     change.start_with("wide", "wide")
@@ -377,8 +384,12 @@ def test_removing_a_private_canary_warns_that_the_app_becomes_public(platform, n
         until(lambda: not app.request().is_wide, "narrower access")
         done = app.funker.ok(*command.format(app=app.name).split())
         assert canary.wait(WAIT_TIMEOUT_S) == 1
-    assert "again: it is public" in done.stderr
-    until(lambda: app.request().is_wide, "wider access")
+    if command.startswith("rollback"):
+        assert "the narrower access stays" in done.stderr
+        app.until_settled(1, is_wide=False)
+    else:
+        assert "again: it is public" in done.stderr
+        until(lambda: app.request().is_wide, "wider access")
 
 
 def test_a_canary_s_own_name_has_only_the_access_of_the_function(platform, new_app):
@@ -419,7 +430,7 @@ def test_deploy_with_keep_does_not_restore_access_that_a_canary_has_narrowed(pla
 
 
 def test_a_project_deploy_that_skips_a_private_version_warns_that_the_app_is_public(
-    new_app, tmp_path
+    platform, new_app, tmp_path
 ):
     app = new_app()
 
@@ -430,5 +441,6 @@ def test_a_project_deploy_that_skips_a_private_version_warns_that_the_app_is_pub
 
     deploy(1, "wide")
     deploy(2, "narrow")
-    app.funker.ok("rollback", app.name)
+    # Like `docker service rollback`, this restores all settings.
+    platform.backend.roll_back(platform.backend.versions(app.name)[1], about=DeployInfo())
     assert "was rolled back. It is still open: it is public" in deploy(2, "narrow").stderr

@@ -358,7 +358,9 @@ class World:
 
     @property
     def withholds_access(self):
-        return any(AccessState.from_stored(spec).withheld for spec in self.backend.specs.values())
+        """Whether a restriction is left that the reconciler lifts, unlike a pending one."""
+        states = map(AccessState.from_stored, self.backend.specs.values())
+        return any(state.withheld and not state.is_pending for state in states)
 
     def _unix(self):
         return self._started + self.now

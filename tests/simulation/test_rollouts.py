@@ -95,7 +95,7 @@ def test_each_rollout_ends_with_its_outcome_and_stores_its_versions_once(seed, m
         assert record.outcome == scenario.outcome, (name, record)
         assert images(world, name) == ["one", "two", *scenario.versions], name
         old, new = access[name]
-        is_public = {"aborted": old, "rolled_back": old and new}.get(scenario.outcome, new)
+        is_public = old and new if scenario.outcome in ("aborted", "rolled_back") else new
         running = world.backend.specs[name]
         assert running.image == f"sha256:{scenario.versions[-1]}"
         assert Access.of(running) == Access(public=is_public), (name, old, new)

@@ -220,7 +220,7 @@ def test_the_admin_api_rolls_back_only_after_remote_deploys_are_enabled(
         deploy(shop.price, PRICE % 3, "--record", "-e", f"DB_PASSWORD={password}")
     listed = gateway.call("page", token, do="function", name=shop.price)[1]["versions"]
     (warning,) = listed[1]["warnings"]
-    assert "the old value of the variable DB_PASSWORD" in warning
+    assert warning == "the current value of DB_PASSWORD stays"
     assert gateway.call("fleet", token, **rollback)[1]["warnings"] == [warning]
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import shlex
 import time
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
 
@@ -13,7 +13,7 @@ import typer
 
 from funker.cli import exit_codes, options, output
 from funker.cli.author import deploy_metadata
-from funker.cli.canary_watch import warn_if_reopened, warn_of_stranded_jobs
+from funker.cli.canary_watch import warn_of_stranded_jobs
 from funker.cli.commands.functions import warn_of_databases
 from funker.cli.deploy_all import describe_deployment, format_value, shown
 from funker.cli.exit_codes import UsageError
@@ -108,19 +108,6 @@ def rollback(
         ),
     ] = None,
     *,
-    secrets_from: Annotated[
-        int | None,
-        typer.Option(
-            metavar="VERSION",
-            help="Take the values of secrets and hidden variables from this version.",
-        ),
-    ] = None,
-    keep_secrets: Annotated[
-        bool,
-        typer.Option(
-            "--keep-secrets", help="Keep the current values of secrets and hidden variables."
-        ),
-    ] = False,
     file: options.ProjectFile = None,
     environment: options.ProjectEnvironment = None,
     message: options.Message = None,
@@ -129,15 +116,10 @@ def rollback(
     """Undo an app's last deploy, or roll back one function.
 
     The current version gets no new calls; they wait for a replica of the earlier one. If a function
-    has a canary, only the canary is removed. A function that the deploy created is stopped. All
-    settings return, so warnings name what becomes public, and each secret whose value goes back.
-    Redeploying a funker.yaml doesn't restore a version that was rolled back.
+    has a canary, only the canary is removed. A function that the deploy created is stopped. A
+    rollback never widens access, and never changes a secret's value. Deploying a whole project
+    doesn't bring back code that was rolled back.
     """
-    if secrets_from is not None and version is None:
-        hint = "Write it like `funker rollback shop 1 --secrets-from 2`, or use --keep-secrets."
-        raise UsageError("--secrets-from needs a function and a version", hint=hint)
-    if secrets_from is not None and keep_secrets:
-        raise UsageError("--secrets-from and --keep-secrets exclude each other", hint="Choose one.")
     session: Session = ctx.obj
     # The variables for these options are meant for deploys, and don't change what a name means.
     is_typed = any(_is_typed(ctx, option) for option in ("file", "environment"))
@@ -145,15 +127,13 @@ def rollback(
     command = ["funker", "rollback"]
     if project and project.context:  # the name alone would refer to another swarm
         command += ["--file", str(project.path), "--environment", environment or ""]
-    run = _Rollback(
-        session.backend(), deploy_metadata(message), shlex.join(command), show_secrets, keep_secrets
-    )
+    run = _Rollback(session.backend(), deploy_metadata(message), shlex.join(command), show_secrets)
     if name is None:
         names = _app_functions(run.backend, project, environment)
         raise typer.Exit(run.undo_last_deploy(names))
     if project:
         name = project.select((name,))[0].name
-    run.roll_back_function(name, version, secrets_from)
+    run.roll_back_function(name, version)
 
 
 def _is_typed(ctx: typer.Context, option: str) -> bool:
@@ -206,7 +186,6 @@ class _Rollback(NamedTuple):
     #: The beginning of the commands that messages suggest.
     command: str
     show_secrets: bool
-    keep_secrets: bool
 
     def undo_last_deploy(self, names: Sequence[str]) -> int:
         """Undo the last deploy of these functions, and return the exit code."""
@@ -233,7 +212,7 @@ class _Rollback(NamedTuple):
             if plan.targets:  # a later deploy may have failed before it changed anything
                 last = histories[min(plan.targets)][0]
                 output.note(f"undoing the last change, from {age(time.time() - last.at)} ago")
-            if code := self._apply(plan, histories):
+            if code := self._apply(plan, is_single=len(histories) <= 1):
                 return code
             kept = sorted(unfinished.keys() - {*plan.targets, *plan.created})
             stopped = [name for name in kept if operations.leftovers.is_stopped(name)]
@@ -255,19 +234,15 @@ class _Rollback(NamedTuple):
         self, names: Sequence[str], unfinished: Collection[str]
     ) -> tuple[Plan, dict[str, Sequence[Version]]]:
         """Return the plan, and the histories of the functions. Raises if a target can't run."""
-        from funker.deploy import app_rollback
+        from funker.deploy import app_rollback, rollback
 
         histories = {name: self.backend.versions(name) for name in names}
         self._hide_values_of([version for history in histories.values() for version in history])
         plan = app_rollback.plan(histories, self.backend.functions(), unfinished)
-        if self.keep_secrets:
-            targets = plan.targets.items()
-            plan = plan._replace(
-                targets={name: _with_secrets_of(histories[name][0], each) for name, each in targets}
-            )
         for target in plan.targets.values():
-            assert target.spec is not None
-            self.backend.preview(target.spec)  # raises if a secret is gone, for example
+            spec = rollback.restorable(self.backend, target).spec
+            assert spec is not None
+            self.backend.preview(spec)  # raises if a secret is gone, for example
         return plan, histories
 
     @contextlib.contextmanager
@@ -281,9 +256,8 @@ class _Rollback(NamedTuple):
             finally:
                 display.enter_context(output.progress())
 
-    def roll_back_function(self, name: str, number: int | None, secrets_from: int | None) -> None:
+    def roll_back_function(self, name: str, number: int | None) -> None:
         from funker.deploy import app_rollback, rollback
-        from funker.spec.versions import rollback_target
 
         function = self.backend.find(name)
         name = function.name
@@ -295,12 +269,7 @@ class _Rollback(NamedTuple):
         else:
             with output.progress():
                 target = rollback.choose_target(self.backend, name, history, number)
-            if self.keep_secrets:
-                target = _with_secrets_of(history[0], target)
-            elif secrets_from is not None:
-                target = _with_secrets_of(rollback_target(name, history, secrets_from), target)
-            plan = app_rollback.Plan({name: target})
-            self._apply(plan, {name: history} if secrets_from is None else {})
+            self._apply(app_rollback.Plan({name: target}), is_single=True)
         known, unknown = app_rollback.left_behind(function, history, target, functions)
         if known:
             output.warn(
@@ -313,19 +282,13 @@ class _Rollback(NamedTuple):
                 "functions. Compare their `funker versions`"
             )
 
-    def _apply(self, plan: Plan, histories: Mapping[str, Sequence[Version]]) -> int:
-        """Check all targets, then change the functions. Secrets are compared with `histories`."""
+    def _apply(self, plan: Plan, *, is_single: bool) -> int:
+        """Check all targets, then change the functions. Raises the error of a single function."""
         from funker.deploy import rollback
-        from funker.spec.access import effects_of
 
         backend, targets = self.backend, plan.targets
         for name, target in targets.items():
-            if opened := rollback.check(
-                backend, target, vacating={*targets, *plan.created} - {name}
-            ):
-                output.warn(f"version {target.number} opens {name} again: {effects_of(opened)}")
-            if name in histories:
-                self._warn_of_secrets(name, target, histories[name][0])
+            rollback.check(backend, target, vacating={*targets, *plan.created} - {name})
         warn_of_databases(backend, [backend.find(name) for name in (*targets, *plan.created)])
         for name in plan.canaries:
             self._abort_canary(name)
@@ -334,21 +297,20 @@ class _Rollback(NamedTuple):
             try:
                 self._restore(target)
             except FunkerError as error:
-                if len(histories) <= 1:
+                if is_single:
                     raise
                 output.fail(error)
                 errors[name] = error
         if errors:  # a function that keeps its version may depend on the created ones
             output.warn(
                 "the rollback is incomplete: the deploy still runs in "
-                f"{', '.join([*errors, *plan.created])}. Fix the cause, and repeat the command. "
-                "If an old secret no longer works, add --keep-secrets"
+                f"{', '.join([*errors, *plan.created])}. Fix the cause, and repeat the command"
             )
             return next(iter(errors.values())).exit_code
         for name, stopped in plan.created.items():
             with output.progress():
                 # It keeps its URL: a new one would need a preflight, which broken code fails.
-                backend.roll_back(stopped, about=self.about)
+                backend.roll_back(rollback.restorable(backend, stopped), about=self.about)
             output.data(f"{name}\n")
             output.note(
                 f"{name} stopped, because the deploy created it. "
@@ -358,8 +320,10 @@ class _Rollback(NamedTuple):
 
     def _restore(self, target: Version) -> None:
         from funker.deploy import rollback
+        from funker.deploy.rollback_spec import describe_kept
 
         assert target.spec is not None
+        kept = describe_kept(target, rollback.restorable(self.backend, target))
         with output.progress():
             deployment = rollback.roll_back(self.backend, target, self.about)
         for warning in deployment.warnings:
@@ -368,33 +332,25 @@ class _Rollback(NamedTuple):
         output.note(
             f"{describe_deployment(deployment, target.spec)}, as in version {target.number}"
         )
+        _print_kept(deployment.name, kept)
 
     def _abort_canary(self, name: str) -> bool:
         """Return whether the function had a canary."""
         from funker.deploy import rollback
+        from funker.deploy.rollback_spec import describe_withheld
         from funker.names.canaries import canary_of
-        from funker.spec.versions import is_canary_abort
 
-        functions = self.backend.functions()  # while the canary still exists
-        specs = self.backend.deployed()
+        specs = self.backend.deployed()  # while the canary still exists
         with output.progress():
             if not rollback.abort_canary(self.backend, name, self.about):
                 return False
-        warn_if_reopened([canary_of(name)], functions)
         output.data(f"{name}\n")
         output.note(f"{canary_of(name)} gets no more calls; {name} stays as it is")
-        current, *earlier = self.backend.versions(name)
-        if is_canary_abort(current):
-            self._warn_of_secrets(name, current, earlier[0])
+        if state := self.backend.access(name):
+            _print_kept(name, describe_withheld(state.withheld))
         with output.progress():
             warn_of_stranded_jobs(self.backend, name, specs)
         return True
-
-    def _warn_of_secrets(self, name: str, target: Version, replaced: Version) -> None:
-        from funker.deploy import secret_values
-
-        for warning in secret_values.rollback_warnings(name, target, replaced, self.command):
-            output.warn(warning)
 
     def _hide_values_of(self, history: Sequence[Version]) -> None:
         """Mask the versions' hidden values in the messages that follow."""
@@ -411,15 +367,9 @@ class _Rollback(NamedTuple):
         )
 
 
-def _with_secrets_of(source: Version, target: Version) -> Version:
-    from dataclasses import replace
-
-    from funker.deploy import secret_values
-
-    assert target.spec is not None
-    if source.spec is None:
-        raise UsageError(f"version {source.number} needs a later funker", hint="Upgrade Funker.")
-    return replace(target, spec=secret_values.copied(target.spec, source.spec))
+def _print_kept(name: str, notes: Sequence[str]) -> None:
+    for note in notes:
+        output.note(output.without_hidden(f"{name}: {note}. A deploy changes that"))
 
 
 def _row(version: Version, *, now: float, is_rolled_back: bool) -> dict[str, Any]:

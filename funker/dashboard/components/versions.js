@@ -10,13 +10,12 @@ import { html, withInlineCode } from "../html.js";
 const ROLLBACK_NOTICE_S = 900;
 
 // Without `funker up --remote-deploy` the dashboard can't roll back, so it shows the command instead.
-export function Rollback({ name, version: { number: version, opens = [], warnings = [] }, me, reload, main = false }) {
+export function Rollback({ name, version: { number: version, warnings = [] }, me, reload, main = false }) {
   if (!me.may.deploy) return main && html`<${Copy} text="funker rollback ${name} ${version}" />`;
   const action = () => callBuiltin("fleet", { do: "rollback", name, version, message: "from the dashboard" }).then(reload);
-  const warning = opens.length ? ` This opens ${name} again: ${opens.join("; ")}.` : "";
   const notes = warnings.map((text) => ` Note: ${text}.`).join("");
   return html`<${Confirm} main=${main} text=${main ? `Roll back to version ${version}` : "Roll back"} confirmText="Roll back"
-    prompt="Roll back to version ${version}?${warning}${notes} Calls wait until it is ready." done="Rolled back to version ${version}" action=${action} />`;
+    prompt="Roll back to version ${version}?${notes} Calls wait until it is ready." done="Rolled back to version ${version}" action=${action} />`;
 }
 
 // The state of the current or latest rollout, unless the list of versions says it all.

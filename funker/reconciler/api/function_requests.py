@@ -15,7 +15,7 @@ from funker import __version__
 from funker.backends.adopted_names import find_any
 from funker.backends.errors import NoPolicy, NotAFunction
 from funker.backends.models import DeployedFunction, LogLine
-from funker.deploy import app_rollback, pending_deploys, rollback, secret_values
+from funker.deploy import app_rollback, pending_deploys, rollback, rollback_spec
 from funker.images.runtime import program_version
 from funker.names.canaries import canary_of
 from funker.protocol.errors import FunctionNotFound
@@ -192,10 +192,9 @@ class Versions(_FunctionRequest):
         function = fleet.find(self.name)
         versions = fleet.backend.versions(function.name)
         rolled_back = rolled_back_numbers(versions)
-        access = Access.of(function.http)
         functions = fleet.backend.functions() if len(versions) > 1 else []
         return [
-            _describe_version(version, access, is_rolled_back=version.number in rolled_back)
+            _describe_version(version, is_rolled_back=version.number in rolled_back)
             | {"warnings": _rollback_warnings(function, versions, version, functions)}
             for version in versions
         ]
@@ -217,14 +216,13 @@ class Rollback(_FunctionRequest):
         name, history = function.name, backend.versions(function.name)
         target = rollback.choose_target(backend, name, history, self.version)
         warnings = _rollback_warnings(function, history, target, backend.functions())
-        opened = rollback.check(backend, target)
+        rollback.check(backend, target)
         fleet.deploys.cancel(name)
         metadata = DeployInfo(by=self.by, message=self.message)
         deployment = rollback.roll_back(backend, target, metadata)
         return {
             "version": target.number,
             "replicas": deployment.replicas,
-            "opens": [exposure.effect for exposure in opened],
             "warnings": [*warnings, *deployment.warnings],
         }
 
@@ -282,14 +280,14 @@ def _rollback_warnings(
     target: Version,
     functions: Sequence[DeployedFunction],
 ) -> list[str]:
-    warnings = [*secret_values.rollback_warnings(function.name, target, history[0])]
+    restored = rollback_spec.restorable(target, history, Access.of(function.http))
+    warnings = rollback_spec.describe_kept(target, restored)
     if newer := app_rollback.left_behind(function, history, target, functions)[0]:
         warnings.append(f"the newer deploy goes on running in {', '.join(newer)}")
     return warnings
 
 
-def _describe_version(version: Version, access: Access, *, is_rolled_back: bool) -> dict[str, Any]:
-    """`access` is what the function allows now."""
+def _describe_version(version: Version, *, is_rolled_back: bool) -> dict[str, Any]:
     metadata = version.about
     spec = version.spec
     return {
@@ -305,8 +303,6 @@ def _describe_version(version: Version, access: Access, *, is_rolled_back: bool)
         "image": (spec.image_name or spec.image) if spec else "",
         # Call records refer to the image by this digest.
         "digest": spec.image if spec else "",
-        # What a rollback to this version would allow in addition.
-        "opens": [exposure.effect for exposure in Access.of(spec).beyond(access)] if spec else [],
     }
 
 

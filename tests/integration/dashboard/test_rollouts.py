@@ -23,7 +23,9 @@ def shop():
         yield shop
 
 
-def test_the_confirmation_of_a_rollback_shows_what_becomes_public(shop, open_dashboard, axe):
+def test_the_confirmation_of_a_rollback_says_that_the_function_stays_private(
+    shop, open_dashboard, axe
+):
     page = open_dashboard(shop, shop.token("ann", *ALL_RIGHTS), "function/wiki")
     expect(page.locator(".rollout")).to_have_text(re.compile(r"^Version 3 is being watched until "))
     private, public = (page.locator(".versions li").nth(index) for index in (1, 2))
@@ -31,5 +33,5 @@ def test_the_confirmation_of_a_rollback_shows_what_becomes_public(shop, open_das
         version.get_by_role("button", name="Roll back").click()
 
     expect(private).to_contain_text("Roll back to version 2? Calls wait")
-    expect(public).to_contain_text("This opens wiki again: it is public, so anyone can call it")
+    expect(public).to_contain_text("Note: the narrower access stays, without `--public`")
     assert axe(page) == []

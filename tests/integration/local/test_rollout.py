@@ -177,9 +177,9 @@ def test_a_rollback_that_changes_only_labels_keeps_the_replica(running_machine) 
     def replicas():
         return [task["pid"] for task in running_machine.backend.inspect("add")["tasks"]]
 
-    for public in (True, False):
+    for public in (False, True):
         running_machine.deploy("def handle(): return 1", isolation="none", public=public)
     before = replicas()
     running_machine.funker.ok("rollback", "add")
-    assert (running_machine.call(), running_machine.backend.deployed()["add"].public) == (1, True)
+    assert (running_machine.call(), running_machine.backend.deployed()["add"].public) == (1, False)
     assert replicas() == before

@@ -111,6 +111,8 @@ class FakeBackend(StoreBackend, RolloutStore, HoldStore):
     ) -> PreparedImage:
         return PreparedImage(image=IMAGE, image_name=tag or f"{source.name}:memory")
 
+    def require_secret_variables(self, image: PreparedImage) -> None: ...
+
     def with_writable_volumes(self, spec, *, registry):
         return spec
 

@@ -1,4 +1,4 @@
-"""Every function setting survives `deploy --keep`, `rollback` and `rebuild`.
+"""Every function setting survives `deploy --keep`, `rollback` and `rebuild`, except wider access.
 
 The cases are those of `tests/vectors/function_settings.json`, which has to contain every row of the
 table of settings.
@@ -19,9 +19,12 @@ from funker.backends.swarm.rollout.service_change import ServiceEdit
 from funker.backends.swarm.services.service_reader import spec_of
 from funker.backends.swarm.services.service_spec import service_spec
 from funker.backends.swarm.services.store import SwarmStore
+from funker.deploy.rollback_spec import with_access_limit
 from funker.images.builder import Image
 from funker.images.source import git_command
 from funker.spec import FunctionSpec
+from funker.spec.access import FIELDS as ACCESS_FIELDS
+from funker.spec.access import Access
 from funker.spec.settings_table import SETTINGS
 from funker.spec.versions import without_version_labels
 from tests import command_tree
@@ -114,7 +117,45 @@ def test_a_lost_setting_is_reported_and_a_rollback_restores_it(
     assert "loses options" in warnings or behaviour() == with_options
     shop.deploy("--env LATER=1")
     assert run_cli("rollback", "shop", "1")[0] == 0
-    assert shop.spec == first
+    assert shop.spec == with_access_limit(first, Access())
+
+
+#: Options that open a function, and options that allow less, for each setting of its access.
+WIDE_AND_NARROW = {
+    "public": ("--public", ""),
+    "public_paths": ("--public-path /a --public-path /b", "--public-path /b/c"),
+    "allow_ips": ("--allow-ip 192.0.2.0/24", "--allow-ip 192.0.2.7"),
+    "allow_origins": ("--allow-origin *", "--allow-origin https://a.example"),
+    "forward_identity": ("--forward-identity", ""),
+    "login_proxy": ("--login-proxy sso", ""),
+}
+
+
+@pytest.mark.parametrize("field", ACCESS_FIELDS)
+@pytest.mark.parametrize("is_narrowed", [True, False])
+def test_a_rollback_in_either_direction_ends_with_the_narrower_access(
+    shop: Function, run_cli: RunCli, field: str, is_narrowed: bool
+) -> None:
+    wide, narrow = WIDE_AND_NARROW[field]
+    shop.origin = ["--image", "nginx"]
+    accesses = {}
+    for number, options in enumerate((wide, narrow) if is_narrowed else (narrow, wide), start=1):
+        shop.deploy(f"--port 80 --env NUMBER={number} {options}")
+        accesses[options] = Access.of(shop.spec)
+    assert accesses[wide].beyond(accesses[narrow])
+    assert run_cli("rollback", "shop")[0] == 0
+    assert (Access.of(shop.spec), shop.spec.env) == (accesses[narrow], {"NUMBER": "1"})
+    shop.deploy("--keep")
+    assert Access.of(shop.spec) == accesses[narrow]
+
+
+@every_setting
+def test_a_rollback_never_widens_access(shop: Function, run_cli: RunCli, options: str) -> None:
+    shop.deploy(options)
+    shop.deploy("--allow-ip 198.51.100.1")
+    before = Access.of(shop.spec)
+    assert run_cli("rollback", "shop", "1")[0] == 0
+    assert Access.of(shop.spec).beyond(before) == []
 
 
 @pytest.mark.parametrize(

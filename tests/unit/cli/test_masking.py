@@ -109,13 +109,12 @@ def test_values_that_are_written_in_the_file_or_typed_are_shown(run_cli, app):
     assert run_cli("diff", "app")[1] == "env.A: new → newer\n"
 
 
-def test_a_rollback_that_reopens_a_path_from_a_variable_masks_it(run_cli, app):
+def test_a_rollback_that_withholds_a_path_from_a_variable_masks_it(run_cli, app):
     run_cli(*app('port: 80\ncommand: serve\npublic_paths: ["/hook/${DOTENV}"]'))
     for options, path in (([], "(hidden)"), (["--show-secrets"], f"/hook/{MARKER}1")):
         run_cli(*app("port: 80\ncommand: serve"))
-        warning = run_cli("rollback", "app", "1", *options)[2].splitlines()[0]
-        assert "opens app again" in warning
-        assert path in warning
+        messages = run_cli("rollback", "app", "1", *options)[2]
+        assert f"the narrower access stays, without `--public-path {path}`" in messages
 
 
 def test_config_and_inspect_print_the_values(run_cli, app):

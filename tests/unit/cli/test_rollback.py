@@ -164,61 +164,81 @@ def test_a_failed_rollback_can_be_repeated(deploy, running, run_cli, fake_backen
     assert (run_cli("rollback")[0], running()) == (0, {"a": 1, "b": 1})
 
 
-def suggested_command(err):
-    return err.partition("current value: `funker ")[2].partition("`")[0].split()
+@pytest.mark.parametrize(
+    ("first", "second", "restored"),
+    [
+        ("-e PASSWORD=old", "-e PASSWORD=new", "second"),
+        ("-e DB=mysql://me:old@db", "-e DB=mysql://me:new@db", "second"),
+        ("--secret source=old,target=db", "--secret source=new,target=db", "second"),
+        ("--secret source=old,target=db", "--secret source=new,target=/run/secrets/db", "new"),
+        ("-e DB=old", "--secret source=new,type=env,target=DB", "second"),
+        ("--secret source=old,type=env,target=DB", "-e DB=new", "second"),
+        ("--secret db", "", "first"),
+        ("", "--secret db -e PASSWORD=new", "first"),
+        ("-e MODE=old", "-e MODE=new", "first"),
+        ("-e FROM_SHELL", "-e FROM_SHELL=new", "first"),
+    ],
+)
+def test_a_rollback_keeps_credentials_and_restores_other_variables(
+    ok, fake_backend, monkeypatch, first, second, restored
+):
+    def values():
+        spec = fake_backend.specs["a"]
+        return spec.env, [secret.source for secret in spec.secrets]
+
+    monkeypatch.setenv("FROM_SHELL", "a value from the shell")
+    expected = {"new": ({}, ["new"])}
+    for name, options in (("first", first), ("second", second)):
+        ok("deploy", "--image", name, "a", *options.split())
+        expected[name] = values()
+    assert ("the current value of" in ok("rollback", "a")) == (restored != "first")
+    assert values() == expected[restored]
+    ok("deploy", "--image", "first", "a", "--keep")
+    assert values() == expected[restored]
 
 
-def test_the_current_value_returns_after_a_rollback_to_the_oldest_version(ok, fake_backend):
-    for n in range(MAX_VERSIONS):
-        ok("deploy", "--image", "add:1", "a", "-e", f"PASSWORD=value{n}", "-e", f"MODE=m{n}")
-    ok(*suggested_command(ok("rollback", "a", "1")))
-    assert fake_backend.specs["a"].env == {"PASSWORD": "value9", "MODE": "m0"}
-
-
-def test_the_value_of_an_aborted_canary_can_be_taken(ok, fake_backend):
-    ok("deploy", "--image", "add:1", "a", "-e", "PASSWORD=revoked")
-    fake_backend.deploy(
-        as_canary(fake_backend.deployed()["a"].changed(env={"PASSWORD": "new"}), 0.2)
-    )
-    ok(*suggested_command(ok("rollback", "a")))
+def test_a_credential_that_was_removed_returns_with_its_last_value(ok, fake_backend):
+    for options in ("-e PASSWORD=revoked", "-e PASSWORD=new", ""):
+        ok("deploy", "--image", "add:1", "a", *options.split())
+    ok("rollback", "a", "1")
     assert fake_backend.specs["a"].env == {"PASSWORD": "new"}
 
 
-def test_keep_keeps_the_secret_that_was_taken_from_another_version(ok, fake_backend):
-    for source in ("revoked", "new"):
-        ok("deploy", "--image", "add:1", "a", "--secret", f"source={source},target=db")
-    ok(*suggested_command(ok("rollback", "a")))
-    ok("deploy", "--image", "add:1", "a", "--keep")
-    assert [secret.source for secret in fake_backend.specs["a"].secrets] == ["new"]
-
-
 @pytest.mark.parametrize("names", [(), ("shop",)])
-def test_a_rollback_can_keep_the_current_secrets(ok, fake_backend, names):
+def test_a_rollback_of_an_app_keeps_its_credentials_and_its_access(ok, fake_backend, names):
     Path("Procfile").write_text(WEB + MAIL)
     Path("app.json").write_text('{"formation": {"mail": {}}}')
-    for mode, password in (("good", "revoked"), ("bad", "new")):
-        ok("deploy", "-e", f"MODE={mode}", "-e", f"PASSWORD={password}")
-    assert "old value" not in ok("rollback", *names, "--keep-secrets")
+    ok("deploy", "-e", "MODE=good", "-e", "PASSWORD=revoked", "--public")
+    ok("deploy", "-e", "MODE=bad", "-e", "PASSWORD=new")
+    assert "shop: the narrower access stays, without `--public`" in ok("rollback", *names)
+    assert not fake_backend.specs["shop"].public
     for name in names or ("shop", "shop-mail"):
         assert fake_backend.specs[name].env == {"MODE": "good", "PASSWORD": "new"}
 
 
-def test_a_deploy_says_that_it_brings_back_code_that_was_rolled_back(ok):
-    for image in ("sha256:1", "sha256:2"):
-        assert "rolled back" not in ok("deploy", "--image", image, "a")
-    ok("rollback", "a")
-    assert "code of version 2, which was rolled back" in ok(
-        "deploy", "--image", image, "a", "-e", "A=1"
-    )
+@pytest.mark.parametrize("words", [(), ("--dry-run",)])
+def test_a_whole_project_refuses_new_settings_with_code_that_was_rolled_back(
+    ok, run_cli, fake_backend, words
+):
+    def write(image, timeout):
+        function = f"{{image: 'sha256:{image}', timeout: {timeout}}}"
+        Path("funker.yaml").write_text(f"name: shop\nfunctions: {{a: {function}}}")
+
+    for image in (1, 2):
+        write(image, 1)
+        ok("deploy")
+    ok("rollback")
+    good = fake_backend.specs["a"]
+    write(2, 5)
+    code, _, err = run_cli("deploy", *words)
+    assert (code, fake_backend.specs["a"]) == (1, good)
+    assert "a has the code of version 2, which was rolled back" in err
+    assert "`funker deploy a`" in err
+    ok("deploy", "a")
+    assert fake_backend.specs["a"].timeout == 5
 
 
-def test_another_hidden_setting_is_named(ok):
-    for value in ("revoked", "new"):
-        ok("deploy", "--image", "add:1", "a", "--label", f"password={value}")
-    assert "hidden setting labels.password" in ok("rollback", "a")
-
-
-@pytest.mark.parametrize("words", [(), ("--environment", "test"), ("add", "--secrets-from", "1")])
+@pytest.mark.parametrize("words", [(), ("--environment", "test")])
 def test_a_rollback_without_a_target_is_a_usage_error(run_cli, words):
     assert run_cli("rollback", *words)[0] == 2
 
@@ -231,7 +251,7 @@ def test_a_procfile_is_rolled_back_with_its_workers(ok, fake_backend, with_init)
     if with_init:
         ok("init")
     Path("Procfile").write_text(WEB)
-    assert "old value" not in ok("rollback")
+    ok("rollback")
     assert {fake_backend.specs[name].env["MODE"] for name in ("shop", "shop-mail")} == {"good"}
 
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from funker.backends.labelled_store import VersionStore
-from funker.deploy.rollback_target import automatic_target, with_access_limit
+from funker.deploy.rollback_spec import with_access_limit
+from funker.deploy.rollback_target import automatic_target
 from funker.project import last_applied
 from funker.spec import FunctionSpec
 from funker.spec.access import Access

@@ -253,10 +253,15 @@ def test_an_abort_does_not_mark_the_running_version_as_rolled_back(backend):
     assert (finish(backend, record).outcome, len(backend.versions("add"))) == ("aborted", 2)
 
 
-def test_an_abort_says_if_the_function_is_more_open_than_its_canary_was(backend):
+def test_an_abort_does_not_reopen_what_the_canary_has_closed(backend):
     backend.deploy(version("old", public=True))
     record = decide_promotion(backend).decide("aborting", "too slow", NOW)
-    assert finish(backend, record).reason.startswith("too slow. add keeps its wider access: it is")
+    reason = finish(backend, record).reason
+    assert reason == "too slow; the narrower access stays, without `--public`"
+    assert (images(backend), access_change.lift(backend, "add") != []) == ({"add": "old"}, True)
+    assert not backend.access("add").current.public
+    backend.deploy(version("old", public=True))
+    assert backend.access("add").current.public
 
 
 def test_a_rollback_does_not_reopen_what_the_crashing_version_has_closed(backend):
@@ -278,11 +283,14 @@ def test_a_rollback_does_not_reopen_what_a_killed_deploy_has_closed(backend):
     assert ended.reason == "the narrower access stays, without `--public`; crash loop"
 
 
-def test_a_rollback_names_the_secret_whose_value_goes_back(backend):
+def test_a_rollback_keeps_the_current_password(backend):
     backend.deploy(version("good", env={"DB_PASSWORD": "revoked"}))
     reason = finish(backend, decide_rollback(backend, env={"DB_PASSWORD": "valid"})).reason
-    assert reason.startswith("add goes back to the old value of the variable DB_PASSWORD")
-    assert reason.endswith("`funker rollback add 2 --secrets-from 3`; crash loop")
+    assert (images(backend), backend.specs["add"].env) == (
+        {"add": "good"},
+        {"DB_PASSWORD": "valid"},
+    )
+    assert reason == "the current value of DB_PASSWORD stays; crash loop"
 
 
 def test_a_repeated_rollback_verifies_the_version_that_it_has_written(backend, monkeypatch):
