@@ -24,7 +24,6 @@ from funker.cli import output
 from funker.cli.copy_prompt import complete_entries
 from funker.cli.exit_codes import UsageError
 from funker.cli.projects import is_source, project_of
-from funker.protocol.defaults import RUN_ONCE_VARIABLE
 from funker.protocol.errors import FunkerError
 
 if TYPE_CHECKING:
@@ -272,11 +271,6 @@ def _single_source(
             for worker, detected in workers
         ),
     )
-    processes = ["web", *app.workers] if app.settings else [*app.workers]
-    functions = tuple(
-        _as_task(function, warn) if process in app.tasks else function
-        for process, function in zip(processes, functions, strict=False)
-    )
     for warning in app.warnings:
         warn(f"{name}: {warning}")
     if not functions[0].config.public and may_listen_publicly(app):
@@ -289,15 +283,6 @@ def _single_source(
         Project(procfile, "", "", "", "", (), functions, ()) if workers or request.prune else None
     )
     return Selection(functions, project, findings="\n".join(describe(name, app)))
-
-
-def _as_task(function: DesiredFunction, warn: Callable[[str], object]) -> DesiredFunction:
-    warn(
-        f"{function.name} may be a one-off task, which Heroku wouldn't start. Here it runs with "
-        "each new replica, until it succeeds. To choose what runs, use `funker init`"
-    )
-    config = function.config
-    return function._replace(config=config.changed(env=config.env | {RUN_ONCE_VARIABLE: "1"}))
 
 
 def _app_of(source: str, settings: Mapping[str, Any]) -> App | None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from funker.project.detection.app import App
+from funker.project.detection.app import App, as_command
 from funker.project.detection.python import MIGRATE
 from funker.project.discovery import app_of
 from funker.project.reader import DesiredFunction, Project
@@ -34,14 +34,14 @@ def procfile_warnings(project: Project, selected: Sequence[DesiredFunction]) -> 
 def _differences(app: App, functions: Sequence[DesiredFunction]) -> Iterator[str]:
     commands = {function.config.command for function in functions}
     for process, settings in {"web": app.settings, **app.workers}.items():
-        if process in app.processes.keys() - app.tasks and settings["command"] not in commands:
+        if process in app.processes and settings["command"] not in commands:
             yield f"no function has the `command` of `{process}`"
     release_commands = {function.config.release_command for function in functions} - {"", None}
     if "release" in app.processes and app.processes["release"] not in release_commands:
         yield "no function has the `release_command` of `release`"
     elif "release" not in app.processes and release_commands - {MIGRATE}:  # Funker suggests it
         yield "the Procfile has no `release`"
-    worker_commands = {settings["command"] for settings in app.workers.values()}
+    worker_commands = {*map(as_command, app.processes.values())}
     for function in functions:
         if function.config.worker and function.config.command not in worker_commands:
             yield (

@@ -19,8 +19,6 @@ from funker.project.detection.functions import (
     WEB_SERVER_FIELDS,
     describe,
     functions_of,
-    without_tasks,
-    worker_name,
 )
 from funker.project.detection.platforms import ignored_settings
 from funker.project.discovery import app_of, find_functions
@@ -69,14 +67,12 @@ def scaffold_project(
     variables: Mapping[str, str] = {},
     warn: Callable[[str], object] = str,
     note: Callable[[str], object] = str,
-    disabled: Callable[[dict[str, Any]], object] = str,
 ) -> dict[str, Any]:
     """Return the file's content: the functions by name, with the settings of the deployed ones.
 
     `include` has patterns for deployed functions that don't belong to the directory. Hidden values
     become references, which agree with `variables`. `warn` is called for each directory that can't
-    be included, and `note` with what was found. `disabled` gets the entries that belong into the
-    file as comments. Raises `SpecError` for a pattern without a match.
+    be included, and `note` with what was found. Raises `SpecError` for a pattern without a match.
     """
     project = _name_of(directory.resolve()) or "functions"
     permanent = {
@@ -96,12 +92,7 @@ def scaffold_project(
             warn(warning)
     detected: dict[str, Mapping[str, Any]] = {}
     for name, source in [*sources.items()]:
-        enabled, tasks = _detect(name, source, running.get(name), warn, note)
-        origin = {"source": os.path.relpath(source, directory)}
-        disabled({task: {**origin, **settings} for task, settings in tasks.items()})
-        if tasks and not enabled:
-            del sources[name]
-        for function, settings in enabled.items():
+        for function, settings in _detect(name, source, running.get(name), warn, note).items():
             if sources.setdefault(function, source) == source:
                 detected[function] = settings
             else:
@@ -188,16 +179,16 @@ def _detect(
     deployed: FunctionSpec | None,
     warn: Callable[[str], object],
     note: Callable[[str], object],
-) -> tuple[_Entries, _Entries]:
-    """Return a directory's functions and its tasks, without the settings that its file has."""
+) -> _Entries:
+    """Return a directory's functions, without the settings that its file has."""
     try:
         own = own_fields(str(source), os.environ)
     except FunkerError:  # reading the project reports the error
-        return {}, {}
+        return {}
     applied = last_applied.read(deployed.labels, deployed.env) if deployed else {}
     if (app := app_of(source, {**applied, **own})) is None:
-        return {}, {}
-    for line in describe(name, without_tasks(app)):
+        return {}
+    for line in describe(name, app):
         note(line)
     for warning in app.warnings:
         warn(f"{name}: {warning}")
@@ -208,22 +199,10 @@ def _detect(
         detected = {field: value for field, value in settings.items() if field not in own}
         return detected | ({} if function == name else not_for_workers)
 
-    functions = functions_of(name, without_tasks(app))
-    tasks = {worker_name(name, process): app.workers[process] for process in app.tasks}
-    return (
-        {function: entry(function, settings) for function, settings in functions.items()},
-        {task: entry(task, settings) for task, settings in tasks.items()},
-    )
-
-
-def with_comments(text: str, tasks: str) -> str:
-    """Append the YAML of further functions to a project's file, as comments."""
-    return (
-        text.replace("\nfunctions: {}\n", "\nfunctions:\n")
-        + "  # These lines of the Procfile may be one-off tasks, which `funker exec` can run.\n"
-        + "  # Uncomment those that should keep running.\n"
-        + textwrap.indent(tasks, "  # ")
-    )
+    return {
+        function: entry(function, settings)
+        for function, settings in functions_of(name, app).items()
+    }
 
 
 def with_own_settings(content: Mapping[str, Any], file: Path, *, dump: Callable[[Any], str]) -> str:

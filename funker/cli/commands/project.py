@@ -156,7 +156,6 @@ def init(
     except FunkerError as error:
         output.warn(error.message)
         variables = dict(os.environ)
-    tasks: dict[str, Any] = {}
     content = scaffold.scaffold_project(
         directory,
         running,
@@ -164,9 +163,8 @@ def init(
         variables=variables,
         warn=output.warn,
         note=output.note,
-        disabled=tasks.update,
     )
-    if not (content["functions"] or tasks):
+    if not content["functions"]:
         raise UsageError(f"there are no functions in {directory.absolute()}", hint=_NO_SOURCE_HINT)
     file = own_file or directory / reader.FILES[0]
     if own_file:
@@ -174,11 +172,8 @@ def init(
         output.note(f"the settings in {file} are now an entry of the project")
     else:
         text = as_yaml(content)
-    written = scaffold.with_comments(text, as_yaml(tasks)) if tasks else text
-    if tasks:
-        output.note(f"written as comments, because they may be one-off tasks: {', '.join(tasks)}")
     try:
-        file.write_text(_FILE_HEADER + written, "utf-8")
+        file.write_text(_FILE_HEADER + text, "utf-8")
     except OSError as error:
         raise UsageError(f"can't write {file}: {error.strerror}") from None
     output.data(f"{file}\n")
@@ -189,7 +184,7 @@ def init(
         )
     names = content["functions"]
     sources = [directory / fields["source"] for fields in names.values() if "source" in fields]
-    if not (sources or tasks):
+    if not sources:
         output.warn(f"the file lists only deployed functions. {_NO_SOURCE_HINT}")
     ignore_files = [(add_dockerignore, source) for source in dict.fromkeys(sources)]
     for add, place in (*ignore_files, (add_gitignore, directory)):

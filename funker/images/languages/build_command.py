@@ -14,7 +14,6 @@ from pathlib import Path
 from funker.images.files.selection import SourceFile
 from funker.images.languages import javascript_packages
 from funker.images.languages.build_step import Step, Tree
-from funker.protocol.defaults import RUN_ONCE_VARIABLE
 from funker.spec.parse.build_options import BuildOptions
 
 #: The file from which Vite, Next.js and others read the public settings of a build.
@@ -59,11 +58,7 @@ def plan(tree: Tree, options: BuildOptions, modules: Step | None) -> BuildComman
         directory=tree.function_dir,
     )
     # The function's PATH is for its replicas, and lacks the build's tools.
-    variables = {
-        name: value
-        for name, value in options.variables.items()
-        if name not in ("PATH", RUN_ONCE_VARIABLE)
-    }
+    variables = {name: value for name, value in options.variables.items() if name != "PATH"}
     if modules is None:  # otherwise its manifests have no `devEngines`
         variables = javascript_packages.variables_for_scripts(tree) | variables
     return BuildCommand(modules=modules, step=step, variables=variables)

@@ -31,8 +31,8 @@ class App(NamedTuple):
     is_optional: bool = False
     #: The lines of the Procfile that the settings come from, by process type.
     processes: Mapping[str, str] = {}
-    #: Those of `workers` that may be one-off tasks, which Heroku runs only on request.
-    tasks: tuple[str, ...] = ()
+    #: The process types of the Procfile that don't start, because they aren't known workers.
+    not_started: tuple[str, ...] = ()
 
 
 def as_command(line: str) -> str:

@@ -2,7 +2,7 @@
 
 The first of these that applies gives the command:
 
-    Procfile        `web`, `release`, and a worker for each other process type
+    Procfile        `web`, `release`, and the process types that are known workers
     railway.json    its start command
     Python          Django, FastAPI, Flask or Streamlit
     package.json    its `start` script, or the output of a known build tool
@@ -118,11 +118,14 @@ def _procfile_app(processes: Mapping[str, str], usual: App | None, files: Files)
     processes = {
         process: compiled.with_program_path(line, files) for process, line in processes.items()
     }
+    others = [process for process in processes if process not in _NOT_WORKERS]
+    app_json = files.get("app.json", "")
     workers: dict[str, dict[str, Any]] = {
-        process: {"command": as_command(line), "worker": True}
-        for process, line in processes.items()
-        if process not in _NOT_WORKERS
+        process: {"command": as_command(processes[process]), "worker": True}
+        for process in others
+        if keeps_running(process, processes[process], app_json)
     }
+    not_started = tuple(process for process in others if process not in workers)
     settings: dict[str, Any] = {}
     warnings: tuple[str, ...] = ()
     if "web" in processes:
@@ -132,16 +135,24 @@ def _procfile_app(processes: Mapping[str, str], usual: App | None, files: Files)
         if "heroku-php-" in processes["web"]:
             warnings = (_PHP_WARNING,)
     # A bot's package.json has a `start` script, too, which must not run a second time.
-    elif usual and (not workers or python.python_app(files)):
+    elif usual and (not others or python.python_app(files)):
         settings, warnings = dict(usual.settings), usual.warnings
     if not (settings or workers):
+        if not_started:
+            raise ProcfileError(
+                f"Procfile: `{not_started[0]}` is neither `web` nor a known worker",
+                hint=f"If it should keep running, rename it to `{not_started[0]}_worker`.",
+            )
         return None
     if "release" in processes:  # it runs once, with the first function
         (settings or next(iter(workers.values())))["release_command"] = processes["release"]
-    app_json = files.get("app.json", "")
-    tasks = tuple(name for name in workers if not keeps_running(name, processes[name], app_json))
     return App(
-        "an app with a Procfile", settings, workers, warnings, processes=processes, tasks=tasks
+        "an app with a Procfile",
+        settings,
+        workers,
+        warnings,
+        processes=processes,
+        not_started=not_started,
     )
 
 

@@ -47,20 +47,14 @@ def worker_name(name: str, process: str) -> str:
     return similar_name(f"{name[: MAX_NAME_CHARS - len(process) - 1]}-{process}")
 
 
-def without_tasks(app: App) -> App:
-    """Return the app with only those workers that clearly keep running."""
-    workers = {
-        process: settings for process, settings in app.workers.items() if process not in app.tasks
-    }
-    if workers and not app.settings and "release" in app.processes:
-        first = next(iter(workers))
-        workers[first] = {**workers[first], "release_command": app.processes["release"]}
-    return app._replace(workers=workers, tasks=())
-
-
 def describe(name: str, app: App) -> Iterator[str]:
     """Yield the lines that tell the user what was found."""
     for function, settings in functions_of(name, app).items():
         yield f"{function} is {app.description if function == name else f'a worker of {name}'}:"
         for field, value in settings.items():
             yield f"  {field}: {'true' if value is True else value}"
+    for process in app.not_started:
+        yield (
+            f"`{process}` of the Procfile doesn't start. If it should keep running, rename it to "
+            f"`{process}_worker`, or list it in funker.yaml with `worker: true`"
+        )

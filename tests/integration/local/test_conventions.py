@@ -81,10 +81,10 @@ def test_a_project_runs_on_the_python_of_the_machine_that_it_asks_for(shared_mac
 
 
 @pytest.mark.parametrize("seconds", [0, 4])
-def test_a_task_of_a_procfile_does_not_run_again_after_it_succeeds(shared_machine, seconds):
+def test_a_worker_with_run_once_does_not_run_again_after_it_succeeds(shared_machine, seconds):
     funker = shared_machine.funker
-    write(shared_machine.sources, {"shop/Procfile": f"digest: echo mailed && sleep {seconds}"})
-    assert "one-off task" in funker.ok("deploy", shared_machine.sources / "shop").stderr
+    write(shared_machine.sources, {"shop/Procfile": f"worker: echo mailed && sleep {seconds}"})
+    funker.ok("deploy", shared_machine.sources / "shop", "-e", "FUNKER_RUN_ONCE=1")
     until(lambda: "has finished" in funker.ok("logs", "shop").stdout, "the end of the task")
     assert funker.ok("logs", "shop").stdout.count("mailed") == 1
 

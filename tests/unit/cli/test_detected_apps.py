@@ -294,15 +294,29 @@ def test_rm_without_a_name_shows_how_to_remove_the_project(run_cli):
         ("restart_workers: ./a", False),
     ],
 )
-def test_init_enables_only_what_is_clearly_a_worker(run_cli, line, is_enabled):
+def test_only_what_is_clearly_a_worker_starts(run_cli, shop, line, is_enabled):
     write({"Procfile": f"web: ./serve\n{line}\n"})
-    assert ("one-off task" in run_cli("config", ".")[2]) != is_enabled
-    assert run_cli("init")[0] == 0
+    assert ("doesn't start" in run_cli("deploy")[2]) != is_enabled
+    assert len(shop.deployed()) == 1 + is_enabled
+    assert ("doesn't start" in run_cli("init")[2]) != is_enabled
     assert len(functions(run_cli)) == 1 + is_enabled
     assert "warning" not in run_cli("config")[2]
-    file = Path("funker.yaml")
-    file.write_text(file.read_text().replace("  # shop", "  shop").replace("  #   ", "    "))
-    assert len(functions(run_cli)) == 2
+
+
+def test_another_line_starts_if_the_project_s_file_lists_it(run_cli, shop):
+    entries = "  shop: {source: ., command: ./serve, port: 80}\n"
+    entries += "  digest: {source: ., command: ./a, worker: true}\n"
+    write({"Procfile": "web: ./serve\ndigest: ./a", "funker.yaml": f"functions:\n{entries}"})
+    assert "Procfile" not in run_cli("deploy")[2]
+    assert shop.deployed()["digest"].worker
+
+
+def test_a_procfile_in_which_nothing_starts_is_refused_with_a_name_that_does(run_cli, shop):
+    write({"Procfile": "digest: node a.js", "package.json": '{"scripts": {"start": "node a.js"}}'})
+    code, _, err = run_cli("deploy")
+    assert (code, "`digest_worker`" in err, shop.deployed()) == (2, True, {})
+    write({"Procfile": "digest_worker: node a.js"})
+    assert run_cli("deploy")[0] == 0
 
 
 GO = {"go.mod": "module example.com/me/shop/v2\n", "main.go": "package main"}
