@@ -261,6 +261,8 @@ def _single_source(
     earlier = kept(origin["name"]) if kept else {}
     read = partial(read_function, environ=os.environ, flags=request.flags, earlier=earlier)
     app = _app_of(origin["source"], {**earlier, **request.flags}) if "source" in origin else None
+    if "source" in origin and "command" not in {**earlier, **request.flags}:
+        _warn_of_other_platforms(origin["source"], warn)
     if app is None or app.is_optional:
         return Selection((read(origin, warn=warn),))
     (name, settings), *workers = functions_of(origin["name"], app).items()
@@ -283,6 +285,16 @@ def _single_source(
         Project(procfile, "", "", "", "", (), functions, ()) if workers or request.prune else None
     )
     return Selection(functions, project, findings="\n".join(describe(name, app)))
+
+
+def _warn_of_other_platforms(source: str, warn: Callable[[str], object]) -> None:
+    """Name the files of other platforms, unless a funker.yaml has taken their place."""
+    from funker.project.detection.platforms import platform_warnings
+    from funker.project.reader import function_settings_file
+
+    if not function_settings_file(source):
+        for warning in platform_warnings(Path(source)):
+            warn(warning)
 
 
 def _app_of(source: str, settings: Mapping[str, Any]) -> App | None:

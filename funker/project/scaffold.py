@@ -20,7 +20,7 @@ from funker.project.detection.functions import (
     describe,
     functions_of,
 )
-from funker.project.detection.platforms import ignored_settings
+from funker.project.detection.platforms import platform_warnings
 from funker.project.discovery import app_of, find_functions
 from funker.project.reader import own_fields
 from funker.project.variable_references import with_references
@@ -88,7 +88,7 @@ def scaffold_project(
     included = _matching(include, running)
     sources = _sources(directory, warn)
     for place in dict.fromkeys([directory, *sources.values()]):
-        for warning in ignored_settings(place):
+        for warning in platform_warnings(place):
             warn(warning)
     detected: dict[str, Mapping[str, Any]] = {}
     for name, source in [*sources.items()]:

@@ -8,6 +8,6 @@ node       apps and static sites with a package.json
 python     Django, FastAPI, Flask, Streamlit and MkDocs
 compiled   servers in Go, and the programs that a Procfile expects to be built
 functions  the functions of an app: their names, and how they are reported
-platforms  reads fly.toml and render.yaml, to name the settings that don't apply
+platforms  names the files of other platforms, which don't apply
 container  web servers with a Dockerfile
 """

@@ -3,7 +3,6 @@
 The first of these that applies gives the command:
 
     Procfile        `web`, `release`, and the process types that are known workers
-    railway.json    its start command
     Python          Django, FastAPI, Flask or Streamlit
     package.json    its `start` script, or the output of a known build tool
     Python package  a Flask factory, or an app in a package
@@ -26,7 +25,7 @@ from funker.images.languages.requested_versions import (
     requested_versions,
 )
 from funker.project.detection import compiled, node, python
-from funker.project.detection.app import App, Files, as_command, json_text, server
+from funker.project.detection.app import App, Files, as_command, server
 from funker.project.detection.container import container_app, read_container
 from funker.project.detection.procfile import ProcfileError, keeps_running, parse_procfile
 from funker.spec.parse.text_files import TextError
@@ -104,7 +103,7 @@ def app_without_image(files: Files, *, target: str = "") -> App | None:
 
 
 def _source_app(files: Files) -> App | None:
-    usual = _railway_app(files) or python.python_app(files) or node.node_app(files)
+    usual = python.python_app(files) or node.node_app(files)
     processes = parse_procfile(files.get("Procfile", ""))
     app = _procfile_app(processes, usual, files) if processes else usual
     if app := app or python.packaged_app(files):
@@ -153,15 +152,6 @@ def _procfile_app(processes: Mapping[str, str], usual: App | None, files: Files)
         warnings,
         processes=processes,
         not_started=not_started,
-    )
-
-
-def _railway_app(files: Files) -> App | None:
-    text = files.get("railway.json", "")
-    if not (line := json_text(text, "deploy", "startCommand")):
-        return None
-    return App(
-        "an app with a railway.json", server(line), warnings=python.migration_warnings(files, text)
     )
 
 

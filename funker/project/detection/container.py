@@ -31,6 +31,10 @@ _PORT_OPTIONS = {
 }
 #: Matches programs that only start the rest of the line, in the image's environment.
 _WRAPPERS = re.compile(rf"^(?:exec |{LAUNCHER_PATTERN}|\S*(?:tini|dumb-init) (?:-- )?)+")
+#: Matches the directory of an installed program, as in `/app/.venv/bin/fastapi`.
+_PROGRAM_DIRECTORY = re.compile(
+    rf"^\S*/bin/(?=(?:python[\d.]*|node|{'|'.join(_SERVER_PORTS)})(?!\S))"
+)
 
 
 class Container(NamedTuple):
@@ -80,6 +84,7 @@ def read_container(dockerfile: str, *, target: str = "") -> Container | None:
                 names = re.findall(r"(?<!\S)(\w+)=", instruction.rest)
                 variables += names or instruction.arguments()[:1]
     line = _WRAPPERS.sub("", f"{entrypoint} {command}".strip())
+    line = _PROGRAM_DIRECTORY.sub("", line)
     return Container(line, tuple(dict.fromkeys(ports)), tuple(dict.fromkeys(variables)))
 
 
@@ -91,9 +96,8 @@ def container_app(files: Files, *, target: str = "") -> App | None:
     description = "a web app with a Dockerfile"
     if len(container.exposed_ports) == 1:  # the build finds this port, too
         return App(description, {"port": container.exposed_ports[0]}, is_optional=True)
-    fly_ports = re.findall(r"(?m)^\s*internal_port\s*=\s*(\d{1,5})", files.get("fly.toml", ""))
-    port = int(fly_ports[0]) if fly_ports else None
-    if port is None and container.program in _SERVER_PORTS:
+    port = None
+    if container.program in _SERVER_PORTS:
         port = port_in(container.line) or _SERVER_PORTS[container.program]
     # Such a server reads `PORT`. Other images may inherit a server, with its exposed port.
     is_compiled = any(name in files for name in ("go.mod", "Cargo.toml", "pom.xml"))

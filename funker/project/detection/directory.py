@@ -12,7 +12,7 @@ from funker.project.detection.procfile import ProcfileError
 from funker.spec.parse.text_files import decoded, decoded_leniently, read_bytes
 
 #: The top level, and the modules of Python packages that may define an app.
-_LISTED = ("*", "*/__init__.py", "src/*/*.py")
+_LISTED = ("*", "*/__init__.py", "*/wsgi.py", "src/*/*.py")
 
 
 def detect_in(

@@ -39,7 +39,7 @@ _EMPTY_BUILD = "echo installed with devDependencies"
 #: Matches a `start` script that runs a generator's development server.
 _is_for_development = re.compile(
     r"(\w+=\S+ )*(npx )?"
-    r"(astro|react-scripts|docusaurus|(@11ty/)?eleventy|gatsby|vite|vue-cli-service)( |$)"
+    r"(astro|react-scripts|docusaurus|(@11ty/)?eleventy|gatsby|ng|vite|vue-cli-service)( |$)"
 ).match
 
 
@@ -67,6 +67,8 @@ def node_app(files: Files) -> App | None:
     start = _script(files, "start")
     if "next build" in _script(files, "build") and _option(files, "next", "output") == "export":
         return App("a static Next.js site", {"static": "out"})
+    if re.search(r"\bnux[it] generate", _script(files, "build")):
+        return App("a static Nuxt site", {"static": ".output/public"})
     if start and not _is_for_development(start):
         settings = server("npm start")
         return App("a Node.js app", settings | {"port": port_in(start) or settings["port"]})
@@ -84,6 +86,8 @@ def _static_site(files: Files) -> App | None:
     if _depends_on(files, "@sveltejs/adapter-static"):
         return App("a static SvelteKit site", {"static": "build"})
     build = _script(files, "build")
+    if re.search(r"\bng build", build):
+        return _angular_site(files)
     generator = next((candidate for candidate in _GENERATORS if candidate.command in build), None)
     # Without an index.html, Vite builds a library, or the assets of another server.
     if generator is None or (generator.name == "Vite" and "index.html" not in files):
@@ -92,6 +96,25 @@ def _static_site(files: Files) -> App | None:
     if generator.is_single_page:
         settings["static_fallback"] = "index.html"
     return App(f"a static {generator.name} site", settings)
+
+
+def _angular_site(files: Files) -> App | None:
+    """Return the site of an angular.json with one project, unless a server renders its pages."""
+    config = files.get("angular.json", "")
+    projects = json_value(config, "projects")
+    if not isinstance(projects, dict) or len(projects) != 1:
+        return None
+    (name,) = projects
+    build = ("projects", name, "architect", "build")
+    options = (*build, "options")
+    if json_value(config, *options, "ssr"):
+        return None
+    output = (*options, "outputPath")
+    directory = json_text(config, *output) or json_text(config, *output, "base") or f"dist/{name}"
+    if json_text(config, *build, "builder").endswith(":application"):
+        browser = json_value(config, *output, "browser")
+        directory = f"{directory}/{'browser' if browser is None else browser}".rstrip("/")
+    return App("a static Angular site", {"static": directory, "static_fallback": "index.html"})
 
 
 def _script(files: Files, name: str) -> str:

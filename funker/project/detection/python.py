@@ -40,6 +40,7 @@ _serves_static_files = re.compile(
 ).search
 #: Matches the modules of a package that usually define an app.
 _is_package_module = re.compile(r"\w+/__init__\.py|src/\w+/(__init__|main|app|api)\.py").fullmatch
+_is_wsgi_module = re.compile(r"\w+/wsgi\.py").fullmatch
 #: The option with which a server finds a package in `src`.
 _PATH_OPTIONS = {"gunicorn": "--pythonpath", "uvicorn": "--app-dir"}
 MKDOCS = "a static MkDocs site"
@@ -157,10 +158,17 @@ def _django_app(files: Files) -> App | None:
 def _settings_module(files: Files) -> str:
     pattern = r"""DJANGO_SETTINGS_MODULE["']\s*(?:,|\]\s*=)\s*["'](\w+(?:\.\w+)*)["']"""
     script = files.get("manage.py", "")
-    match = re.search(pattern, script)
-    if script and (module := re.search(r"(\w+)\.([aw]sgi)\b", files.get("Procfile", ""))):
-        match = match or re.search(pattern, files.get(f"{module[1]}/{module[2]}.py", ""))
-    return match[1] if match else ""
+    if match := re.search(pattern, script):
+        return match[1]
+    if "django" not in script.lower():
+        return ""
+    # The script chooses the module at run time, so the server's own module has to tell.
+    served = re.search(r"(\w+)\.([aw]sgi)\b", files.get("Procfile", ""))
+    paths = [f"{served[1]}/{served[2]}.py"] if served else [*filter(_is_wsgi_module, files)]
+    if len(paths) != 1 or paths[0] not in files:
+        return ""
+    match = re.search(pattern, files[paths[0]])
+    return match[1] if match else f"{paths[0].partition('/')[0]}.settings"
 
 
 def _django_settings(files: Files) -> str:

@@ -363,41 +363,17 @@ def test_factories_packages_and_documentation_are_detected(run_cli, files, requi
 
 
 @pytest.mark.parametrize(
-    ("file", "text"),
-    [
-        ("fly.toml", 'odd = 1\n[deploy]\nrelease_command = "zq7"\n[[mounts]]\nsource = "zq7"'),
-        ("render.yaml", "services:\n- {preDeployCommand: zq7, disk: {name: zq7}, odd: 1}"),
-    ],
+    "file",
+    ["fly.toml", "render.yaml", "railway.json", "app.json", "heroku.yml", "bin/post_compile"],
 )
-def test_init_names_what_it_ignores_of_another_platform(run_cli, file, text):
-    write({"Procfile": PROCFILE, file: text})
-    err = run_cli("init")[2]
-    assert all(part in err for part in ("use `release_command`", "use `mounts`", "for: odd"))
-    assert "zq7" not in err
-
-
-RENDER_SERVICES = "services:\n- {type: web, name: site}\n- {type: worker, name: mails}"
-
-
-def test_init_names_the_services_of_another_platform(run_cli):
-    write({"Procfile": "web: a", "render.yaml": RENDER_SERVICES})
-    assert "services runs: site, mails" in run_cli("init")[2]
-
-
-@pytest.mark.parametrize(
-    ("files", "warns"),
-    [
-        ({"render.yaml": RENDER_SERVICES}, True),
-        ({"render.yaml": RENDER_SERVICES, "Procfile": "web: a\nworker: b"}, False),
-        ({"render.yaml": "["}, False),
-        ({"fly.toml": '[processes]\napp = "a"\nmails = "b"'}, True),
-        ({"fly.toml": '[processes]\napp = "a"'}, False),
-    ],
-)
-def test_a_deploy_without_another_platform_s_worker_warns(run_cli, files, warns):
-    write({"Procfile": "web: a"} | files)
-    run_cli("init")
-    assert ("the worker in " in run_cli("deploy")[2]) == warns
+@pytest.mark.parametrize("app", [{}, {"Dockerfile": "FROM scratch\nEXPOSE 80"}])
+def test_another_platform_s_file_is_named_until_there_is_a_funker_yaml(run_cli, file, app):
+    write({"Procfile": "web: a", file: '{"deploy": {"startCommand": "zq7"}}'} | app)
+    for command in (("config", "."), ("init",)):
+        err = run_cli(*command)[2]
+        assert f"are ignored: {file}" in err
+        assert "zq7" not in err
+    assert file not in run_cli("config")[2]
 
 
 @pytest.mark.parametrize("middleware", ["", "whitenoise.middleware.WhiteNoiseMiddleware"])

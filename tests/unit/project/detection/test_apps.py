@@ -40,6 +40,12 @@ def django(settings="", requirements="Django\ngunicorn==23\n"):
     }
 
 
+def angular(builder, **options):
+    build = {"builder": f"@angular-devkit/build-angular:{builder}", "options": options}
+    config = {"projects": {"shop": {"architect": {"build": build}}}}
+    return package(start="ng serve", build="ng build") | {"angular.json": json.dumps(config)}
+
+
 VITE = package(build="tsc -b && vite build") | {"index.html": ""}
 APPS = {
     "Procfile": ({"Procfile": "web: gunicorn app:app"}, web("gunicorn app:app")),
@@ -53,7 +59,6 @@ APPS = {
         {"Procfile": "release: a", **package(start="b")},
         web("npm start", release_command="a"),
     ),
-    "Railway": ({"railway.json": '{"deploy": {"startCommand": "a b"}}'}, web("a b")),
     "Express": (package(start="node index.js"), web("npm start")),
     "npm's default": (package() | {"server.js": ""}, web("node server.js")),
     "Next.js": (
@@ -146,7 +151,25 @@ APPS = {
         {"Dockerfile": "FROM a AS b\nEXPOSE 80\nFROM b", "Procfile": "web: a"},
         {"port": 80},
     ),
-    "fly.toml": ({"Dockerfile": "FROM a", "fly.toml": " internal_port = 3000"}, {"port": 3000}),
+    "server by its path": (
+        {"Dockerfile": 'FROM a\nCMD ["/app/.venv/bin/fastapi", "run", "main.py", "--port", "80"]'},
+        {"port": 80},
+    ),
+    "settings module in a variable": (
+        django("dj_database_url.config()")
+        | {"manage.py": "os.environ.setdefault('DJANGO_SETTINGS_MODULE', module)"},
+        web(GUNICORN, release_command=MIGRATE),
+    ),
+    "nuxt generate": (
+        package("nuxt", build="nuxt generate", start="nuxt start"),
+        NPM_BUILD | {"static": ".output/public"},
+    ),
+    "Angular": (angular("application"), SINGLE_PAGE | {"static": "dist/shop/browser"}),
+    "Angular's own directory": (
+        angular("application", outputPath={"base": "dist", "browser": ""}),
+        SINGLE_PAGE,
+    ),
+    "Angular with webpack": (angular("browser", outputPath="dist"), SINGLE_PAGE),
     "known server": ({"Dockerfile": 'FROM a\nCMD ["uv", "run", "fastapi", "run"]'}, {"port": 8000}),
 }
 
@@ -165,6 +188,7 @@ def test_an_app_gets_the_settings_that_its_files_describe(files, settings):
         {"package.json": "[{"},
         {"package.json": '{"scripts": {"start": 1}}'},
         package(build="vite build"),
+        angular("application", ssr={"entry": "server.ts"}),
         package(build="webpack") | {"index.html": ""},
         *({"index.html": "", name: ""} for name in ("app.py", "index.php", "server.js")),
         {"Dockerfile": "FROM ${FUNKER_BASE}\nEXPOSE 80"},
@@ -183,7 +207,6 @@ def test_other_directories_are_not_apps(files):
         (django("", "Django"), "development server"),
         (django() | {"Procfile": "web: a"}, "no migrations run"),
         (django() | {"Dockerfile": GUNICORN_IMAGE}, "set `release_command"),
-        (django() | {"railway.json": '{"deploy": {"startCommand": "a"}}'}, "set `release_command"),
         (django("sqlite3") | {"Procfile": "web: a"}, "Start its server with"),
         (django("sqlite3") | {"Dockerfile": GUNICORN_IMAGE}, "Start its server with"),
     ],
