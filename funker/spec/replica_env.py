@@ -9,7 +9,6 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Callable, Iterable, Mapping
-from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -21,7 +20,6 @@ from funker.spec.parse.masking import hidden
 from funker.spec.parse.templates import as_text, without_swarm
 from funker.spec.parse.text_files import MAX_SETTINGS_BYTES, TextError, read_text
 from funker.spec.parse.values import SpecError
-from funker.spec.parse.wrapped_values import continuation_lines
 from funker.spec.reserved_variables import RESERVED_VARIABLES, SETTING_VARIABLES
 from funker.spec.settings_table import SETTINGS
 
@@ -120,12 +118,9 @@ def parse_env_file(
     *,
     warn: Callable[[str], object] = str,
 ) -> dict[str, str]:
-    """Read a file with one `NAME=VALUE` or `NAME` on each line. `#` starts a comment line.
+    """Read a file as Compose reads an `env_file`. A bare `NAME` takes its value from `environ`.
 
-    Quotes are part of the value, as in `docker run --env-file`. A leading `export` is ignored, so
-    that shells can source the file too. `warn` is called for unset variables, and for values that
-    Compose would parse differently. An entry that only Compose can read, such as `NAME = VALUE`,
-    has its meaning there.
+    `warn` is called for unset variables. Raises `SpecError`, also for a value that would lose a part.
     """
     try:
         text = read_text(path, limit=MAX_SETTINGS_BYTES)
@@ -133,84 +128,32 @@ def parse_env_file(
         hint = error.hint or "Give a readable file with one NAME=VALUE on each line."
         raise SpecError("env-file", error.message, hint=hint) from error
 
-    def warn_unset(number: int, name: str, warning: str) -> None:
-        if name.isupper() and name.isidentifier():
-            warn(f"{path}: {warning}")
-        else:  # it may be a further line of a secret, such as a key
-            warn(f"{path}:{number}: the line has no `=` and names no variable, so it is left out")
-
     variables: dict[str, str] = {}
-    continuations = continuation_lines(text, environ)
-    of_compose = _entries_of_compose(text, environ, path, warn)
-    for number, line in enumerate(text.split("\n"), start=1):  # `splitlines` would split values
-        entry = line.lstrip()
-        if number in of_compose:
-            variables[of_compose[number].name] = of_compose[number].value
-        elif number in continuations:
-            if number - 1 not in continuations:
-                warn(
-                    f"{path}:{number}: the line seems to continue a value, so it is left out. "
-                    "An env file's values have one line: use a secret for a longer one"
+    warnings: list[str] = []  # an error replaces them
+    try:
+        for name, value, line in dotenv.entries(text, environ, where=path, warn=warnings.append):
+            if isinstance(value, dotenv.Truncated):
+                raise SpecError("", value.problem, hint=value.hint)
+            if value is not None:
+                variables[name] = value
+            elif name in environ:
+                variables[name] = environ[name]
+            elif name.isupper() and name.isidentifier():
+                warnings.append(f"{path}: the variable {name} isn't set and is left out")
+            else:  # it may be a further line of a secret, such as a key
+                warnings.append(
+                    f"{path}:{line}: the line has no `=` and names no variable, so it is left out"
                 )
-        elif entry and not entry.startswith("#"):
-            entry = entry if "=" in entry else entry.rstrip()
-            entry = re.sub(r"^export\s+(?=[^\s=]+(?:=|$))", "", entry)
-            try:
-                variables |= parse_env([entry], environ, warn=partial(warn_unset, number, entry))
-            except SpecError as error:
-                problem = error.problem if "\0" in entry else "the line isn't a variable"
-                raise SpecError(
-                    "env-file", f"{path}:{number}: {problem}", hint=error.hint
-                ) from None
-    parsed = {(each.name, each.value) for each in of_compose.values()}
-    if names := [
-        name
-        for name, value in variables.items()
-        if differs_in_compose(value) and (name, value) not in parsed
-    ]:
-        warn(
-            f"{path}: {', '.join(names)}: quotes, $, # and spaces stay in the value, as in "
-            "`docker run`. Compose reads the file differently"
-        )
+    except SpecError as error:
+        raise SpecError("env-file", error.message, hint=error.hint) from None
+    for warning in warnings:
+        warn(warning)
     # In other env files, a placeholder is the swarm's template, as with `docker service create`.
     is_dotenv = path.name.startswith(".env")
     return {
         name: hidden(as_text(value) if is_dotenv or value == environ.get(name) else value)
         for name, value in variables.items()
     }
-
-
-def _entries_of_compose(
-    text: str, environ: Mapping[str, str], path: Path, warn: Callable[[str], object]
-) -> dict[int, dotenv.Entry]:
-    """Return the entries with a line that `docker run` refuses, by each of their lines."""
-    refused = {
-        number
-        for number, line in enumerate(text.split("\n"), start=1)
-        if not re.match(r"\s*(#|$|(export\s+)?[^\s=]+(=|$))", line)
-    } - continuation_lines(text, environ)
-    by_line: dict[int, dotenv.Entry] = {}
-    warnings: list[str] = []
-    entries = dotenv.entries(text, environ, where=path, warn=warnings.append)
-    try:
-        while refused and (entry := next(entries, None)):
-            if not refused.isdisjoint(entry.lines):
-                refused.difference_update(entry.lines)
-                by_line |= dict.fromkeys(entry.lines, entry)
-                for warning in warnings:
-                    warn(warning)
-            warnings.clear()
-    except SpecError as error:
-        raise SpecError("env-file", error.message, hint=error.hint) from None
-    return by_line
-
-
-def differs_in_compose(value: str) -> bool:
-    """Whether Compose would parse this value of an env file differently.
-
-    Compose strips quotes and trailing spaces, interpolates variables, and treats ` #` as a comment.
-    """
-    return value[:1] in ("'", '"') or "$" in value or " #" in value or value != value.strip()
 
 
 def parse_variable(text: str) -> tuple[str, str | None]:

@@ -1,4 +1,4 @@
-"""Parses a project's `.env` like Docker Compose. Pure.
+"""Parses `.env` and other env files like Docker Compose. Pure.
 
 NAME=text # comment        a comment needs a space before it; ${OTHER} is interpolated
 NAME="text\\n${OTHER}"      may span lines, and contain escapes and variables
@@ -6,8 +6,8 @@ NAME='text'                may span lines, and is literal except for \\'
 NAME: text                 the same as with `=`
 export NAME=text           the same as without `export`
 
-`docker run --env-file` takes any text after `NAME=`. So that such a file works here too, a value
-with invalid quotes or `${` is taken literally, with a warning, and marked as `Truncated`.
+A project's `.env` may have entries for other tools. So a value with invalid quotes or `${` is taken
+literally, with a warning, and marked as `Truncated`.
 
 python-dotenv isn't used because its rules differ: it interpolates inside single quotes, and doesn't
 expand `$NAME` or `$$`.
@@ -65,9 +65,9 @@ def _truncated(value: str, problem: str, hint: str) -> Truncated:
 
 class Entry(NamedTuple):
     name: str
-    value: str
-    #: The numbers of its lines.
-    lines: range
+    #: None for a name without `=`.
+    value: str | None
+    line: int
 
 
 def parse_dotenv(
@@ -78,13 +78,14 @@ def parse_dotenv(
     `warn` is called for cut values. Raises `SpecError` with `where` and the
     line number. Neither quotes a value.
     """
-    return {entry.name: entry.value for entry in entries(text, environ, where=where, warn=warn)}
+    parsed = entries(text, environ, where=where, warn=warn)
+    return {entry.name: entry.value for entry in parsed if entry.value is not None}
 
 
 def entries(
     text: str, environ: Mapping[str, str], *, where: object, warn: Callable[[str], object] = str
 ) -> Iterator[Entry]:
-    """Like `parse_dotenv`, but yield each assignment."""
+    """Like `parse_dotenv`, but yield each entry."""
     variables: dict[str, str] = {}
     invalid: SpecError | None = None
     scope = ChainMap(dict(environ), variables)
@@ -102,7 +103,7 @@ def entries(
             # After an invalid value, this line is probably a part of it.
             raise invalid or SpecError(f"{where}:{line}", "expected a variable", hint=hint)
         key, place, position = name[1], f"{where}:{line}: {name[1]}", name.end()
-        if name[2]:  # a bare name takes its value from `environ`, so there is nothing to add
+        if name[2]:
             try:
                 is_quoted = text.startswith(("'", '"'), position)
                 template, position = _value(text, position)
@@ -125,9 +126,7 @@ def entries(
                 variables[key] = _truncated(
                     text[name.end() : position], invalid.message, error.hint
                 )
-            yield Entry(
-                key, variables[key], range(line, line + text.count("\n", start, position) + 1)
-            )
+        yield Entry(key, variables[key] if name[2] else None, line)
         position = _match_end(_BLANKS_AND_COMMENTS, text, position)
 
 

@@ -28,7 +28,6 @@ from funker.spec import (
     parse_size,
 )
 from funker.spec.parse.values import MAX_WAIT_S
-from funker.spec.replica_env import differs_in_compose
 
 ID = "sha256:" + "a" * 64
 
@@ -302,16 +301,15 @@ def test_variables_are_pairs_or_names_taken_from_the_environment() -> None:
         parse_env(["=x"], environ)
 
 
-def test_a_file_of_variables_has_comments_and_takes_values_as_they_stand(tmp_path: Path) -> None:
+def test_a_file_of_variables_is_read_as_compose_reads_it(tmp_path: Path) -> None:
     file = tmp_path / "env"
-    text = '# first\n\nA=1\nB="quoted"\n  C=#no comment\nHOME\nexport D=\x0b\u2028 $x \nexport=2\n'
+    text = "# first\n\nA=1\nB=\"quoted\"\n  C=$A # comment\nHOME\nexport D='\x0b\u2028 $x '\nexport=2\n"
     file.write_bytes(text.encode())
-    expected = {"A": "1", "B": '"quoted"', "C": "#no comment", "HOME": "/h", "D": "\x0b\u2028 $x "}
+    expected = {"A": "1", "B": "quoted", "C": "1", "HOME": "/h", "D": "\x0b\u2028 $x "}
     expected["export"] = "2"
     assert parse_env_file(file, {"HOME": "/h"}) == expected
     file.write_bytes(text.replace("\n", "\r\n").encode("utf-16"))
     assert parse_env_file(file, {"HOME": "/h"}) == expected
-    assert [name for name, value in expected.items() if differs_in_compose(value)] == ["B", "D"]
 
 
 def test_a_wrong_line_in_a_file_of_variables_is_named_by_its_number(tmp_path: Path) -> None:

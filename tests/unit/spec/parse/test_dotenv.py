@@ -132,10 +132,10 @@ def test_a_key_of_several_lines_without_quotes_is_reported_and_not_quoted(tmp_pa
     variables = parse_dotenv(text, {}, where=".env", warn=warnings.append)
     assert variables["V"].problem == ".env:1: V gets only the first line of its value"
     (file := tmp_path / "env").write_text(text)
-    assert [*parse_env_file(file, {}, warn=warnings.append)] == ["V", "NEXT"]
-    in_dotenv, in_env_file = warnings
-    assert "in quotes" in in_dotenv
-    assert "env:2: the line seems to continue a value" in in_env_file
+    with pytest.raises(SpecError, match=r"env:1: V gets only the first line of its value$"):
+        parse_env_file(file, {}, warn=warnings.append)
+    (warning,) = warnings
+    assert "in quotes" in warning
 
 
 @pytest.mark.parametrize(
@@ -163,18 +163,26 @@ def test_ordinary_lines_do_not_continue_a_value(text) -> None:
         ("export KEY = 'a b' # c", "a b"),
         ("KEY: abc", "abc"),
         ('KEY="a\nb c"', "a\nb c"),
-        ('KEY="abc', '"abc'),
-        ('KEY="a"b', '"a"b'),
-        ("KEY=a${", "a${"),
+        ("KEY='$a' # b", "$a"),
+        ("KEY=${QUOTED}$$", "a$"),
         ("a/b=1\nKEY=1", "1"),
     ],
 )
-def test_a_file_that_one_setting_accepts_the_other_accepts(tmp_path, entry, value):
+def test_both_settings_read_the_same_values(tmp_path, entry, value):
     file = tmp_path / ".env"
     file.write_text(f"QUOTED='a'\n{entry}\n")
     as_env_file = parse_env_file(file, {})
     assert parse_dotenv(file.read_text(), {}, where=file)["KEY"] == as_env_file["KEY"] == value
-    assert as_env_file["QUOTED"] == "'a'"
+    assert as_env_file["QUOTED"] == "a"
+
+
+@pytest.mark.parametrize("value", ["pa$zq7", '"zq7', '"a"zq7', "zq7${"])
+def test_an_env_file_refuses_a_value_that_may_arrive_changed(tmp_path, value):
+    (file := tmp_path / "env").write_text(f"A=1\nKEY={value}\n")
+    with pytest.raises(SpecError, match="env:2: KEY") as caught:
+        parse_env_file(file, {})
+    assert caught.value.hint
+    assert "zq7" not in f"{caught.value.message} {caught.value.hint}"
 
 
 @pytest.mark.parametrize("text", ["A=1\nnot a variable", 'A=1\nKEY="a\nb c'])
