@@ -35,8 +35,13 @@ from funker.images.dockerfiles.runtime_dockerfile import NodeImage, plan_runtime
 from funker.images.errors import BaseImageError, BuildError
 from funker.images.files.dockerignore import DOCKERIGNORE
 from funker.images.files.selection import SourceFile, in_memory
-from funker.images.languages.language_versions import DEFAULT_NODE_IMAGE, has_newer_python
-from funker.images.languages.requested_versions import version_warnings, versions_in_image
+from funker.images.languages.language_versions import has_newer_python
+from funker.images.languages.requested_versions import (
+    NODE_JS,
+    check_versions,
+    version_warnings,
+    versions_in_image,
+)
 from funker.images.plan import Plan, repository
 from funker.images.references import is_local_name
 from funker.images.runtime import runtime_files
@@ -94,33 +99,33 @@ def plan_build(
     """
     if source.has_custom_dockerfile and buildx is None:
         _check_for_classic_builder(source)
+    if not source.has_custom_dockerfile:
+        check_versions(source.requested_versions)
     base = base or source.default_base
     with engine_errors(f"can't build {source.name}"):
         base_attrs = base_image(docker, base)
         environment = base_attrs["Config"].get("Env") or []
+        in_use = versions_in_image(environment)
+        node = None
+        if source.needs_node and NODE_JS not in in_use:
+            node = _node_image(docker, source.node_image, base_attrs)
+            in_use[NODE_JS] = (node.major,)
         if not source.has_custom_dockerfile:
-            in_use = versions_in_image(environment)
             for warning in version_warnings(source.requested_versions, in_use, base=base):
                 report_warning(warning, source=source.location)
         if not has_newer_python(environment):
             check_syntax(source)
         platform = platform_of(base_attrs)
-        lacks_node = source.needs_node and not _has_node(base_attrs)
         files = runtime_files()
         runtime = plan_runtime(
             base_id=base_attrs["Id"],
             platform=platform,
             runtime=files,
             language=base_language(source),
-            node=_node_image(docker, DEFAULT_NODE_IMAGE, base_attrs) if lacks_node else None,
+            node=node,
         )
     plan = plan_function(source, runtime)
     return BuildPlan(source, base, platform, plan, runtime, files, buildx)
-
-
-def _has_node(image: Mapping[str, Any]) -> bool:
-    """Whether an image declares its Node.js, as the official ones do."""
-    return any(text.startswith("NODE_VERSION=") for text in image["Config"].get("Env") or [])
 
 
 def _node_image(docker: DockerClient, name: str, base: Mapping[str, Any]) -> NodeImage:

@@ -16,6 +16,7 @@ from funker.images import builder, runtime_upgrade
 from funker.images.builder import build
 from funker.images.languages.language_versions import DEFAULT_BASE, DEFAULT_NODE
 from funker.images.runtime import current_version, runtime_files
+from funker.images.source import reader
 from funker.spec.versions import DEPLOY_LABEL, NUMBER_LABEL
 from tests.image_names import local_image
 
@@ -43,7 +44,7 @@ def test_rebuild_and_rollback_keep_a_node_js_that_is_no_longer_the_default(
     funker, engine: DockerClient, name: str, tmp_path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # The lab has one Node.js, so the earlier one differs in a file of its npm.
-    earlier = local_image(f"{name}-node")
+    earlier = f"{local_image(name).rpartition(':')[0]}:{DEFAULT_NODE}-earlier"
     dockerfile = f"FROM node:{DEFAULT_NODE}-slim\nWORKDIR /usr/local/lib/node_modules/npm/earlier\n"
     engine.images.build(fileobj=io.BytesIO(dockerfile.encode()), tag=earlier, rm=True)
     (tmp_path / "handler.js").write_text(
@@ -51,7 +52,7 @@ def test_rebuild_and_rollback_keep_a_node_js_that_is_no_longer_the_default(
         "exports.handle = () => [parseInt(process.versions.node), isEarlier]\n"
     )
     with monkeypatch.context() as patched:
-        patched.setattr(builder, "DEFAULT_NODE_IMAGE", earlier)
+        patched.setattr(reader, "DEFAULT_NODE_IMAGE", earlier)
         patched.setattr(builder, "runtime_files", lambda: _other_version("Of old."))
         patched.setattr(builder, "_tag", lambda *_: None)  # Dockerfiles need the current runtime
         old = build(tmp_path, name=name, docker=engine, base=BASE)

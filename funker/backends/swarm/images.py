@@ -24,7 +24,6 @@ from funker.images.builder import Image
 from funker.images.buildx import Buildx, find_buildx
 from funker.images.dockerfiles.runtime_dockerfile import ENTRYPOINT, unprivileged_user
 from funker.images.dockerfiles.stages import BaseImage
-from funker.images.languages.language_versions import DEFAULT_NODE_IMAGE
 from funker.images.origin import pullable_reference
 from funker.images.references import familiar_name, is_local_name, repository_of
 from funker.images.registry import find_pushed, push
@@ -65,7 +64,7 @@ def prepare(
     """Build and push a source's image, unless the registry already has an image of this source."""
     docker = engine.client
     if source.options.pull:
-        names = [base or source.default_base, *([DEFAULT_NODE_IMAGE] if source.needs_node else [])]
+        names = [base or source.default_base, *([source.node_image] if source.needs_node else [])]
         with engine.errors():
             base_images.pull_newer(map(BaseImage, names), docker=docker)
     if source.has_custom_dockerfile:

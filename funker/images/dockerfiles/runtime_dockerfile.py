@@ -128,8 +128,13 @@ _ADD_USER = (
 class NodeImage(NamedTuple):
     """An official image of Node.js, from which a runtime image copies `node` and npm."""
 
+    #: Like `node:26-slim`.
     name: str
     id: str
+
+    @property
+    def major(self) -> int:
+        return int(self.name.partition(":")[2].partition("-")[0])
 
 
 def plan_runtime(

@@ -30,13 +30,13 @@ from funker.images.languages import programs, python_packages, recipe, static_si
 from funker.images.languages.build_command import BuildCommand, missing_inputs
 from funker.images.languages.build_step import Step, Tree, is_within, join
 from funker.images.languages.javascript_packages import MODULES
-from funker.images.languages.language_versions import DEFAULT_BASE
+from funker.images.languages.language_versions import DEFAULT_BASE, DEFAULT_NODE_IMAGE
 from funker.images.languages.requested_versions import (
     NODE_JS,
     PYTHON,
     RequestedVersion,
+    node_request,
     python_request,
-    requested_versions,
     required_python,
 )
 from funker.images.source.build_inputs import (
@@ -108,8 +108,16 @@ class Source:
     @property
     def default_base(self) -> str:
         """The image to build on without `--base`."""
-        images = (each.base_image() for each in self.requested_versions if each.excludes_default)
-        return ("" if self.has_custom_dockerfile else next(images, "")) or DEFAULT_BASE
+        return self._requested_image(PYTHON) or DEFAULT_BASE
+
+    @property
+    def node_image(self) -> str:
+        """The image that provides Node.js if the base image has none."""
+        return self._requested_image(NODE_JS) or DEFAULT_NODE_IMAGE
+
+    def _requested_image(self, language: str) -> str:
+        images = (each.image() for each in self.requested_versions if each.language == language)
+        return "" if self.has_custom_dockerfile else next(images, "")
 
     def default_variables(self) -> dict[str, str]:
         """Return the variables that the image sets. The function's own override them."""
@@ -357,20 +365,16 @@ def _requested_versions(
 
     starts_python = programs.interpreter_of(steps.command).startswith("python")
     has_python = bool(entry.runtime == "python" or starts_python or steps.python)
-    is_used = {
-        PYTHON: has_python and not static_site.is_server(steps.command),
-        NODE_JS: steps.needs_node,
-    }
-    requests = requested_versions(read)
+    uses_python = has_python and not static_site.is_server(steps.command)
     file = python_packages.PROJECT
     required = required_python(read(file))
     if entry.file and (
         inline := required_python(python_packages.script_metadata(read(entry.file)))
     ):
         file, required = entry.file, inline
-    if request := python_request(requests.get(PYTHON), required, file=file):
-        requests[PYTHON] = request
-    return tuple(each for each in requests.values() if is_used[each.language])
+    python = python_request(read, RequestedVersion(PYTHON, required, file)) if uses_python else None
+    node = node_request(read) if steps.needs_node else None
+    return (*filter(None, (python, node)),)
 
 
 def _uses_typed(tree: Tree) -> bool:

@@ -17,13 +17,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from funker.images.languages.language_versions import DEFAULT_NODE
 from funker.images.languages.programs import JAVASCRIPT
-from funker.images.languages.requested_versions import (
-    NODE_JS,
-    PYTHON,
-    requested_versions,
-)
 from funker.project.detection import compiled, node, python
 from funker.project.detection.app import App, Files, as_command, server
 from funker.project.detection.container import container_app, read_container
@@ -161,21 +155,10 @@ def _with_build(app: App, files: Files) -> App:
     commands = (*node.build_steps(files), "" if is_collected else python.build_command(files))
     command = " && ".join(filter(None, commands))
     build = {"build_command": command} if command else {}
-    if base := _base_image(files):
-        build["base"] = base
     return app._replace(
         settings={**build, **app.settings} if app.settings else {},
         workers={process: {**build, **settings} for process, settings in app.workers.items()},
     )
-
-
-def _base_image(files: Files) -> str:
-    """Return the image with the Python or Node.js that the app asks for, or "" for the default."""
-    requests = requested_versions(lambda path: files.get(path, ""))
-    if python.has_manifest(files) or "package.json" not in files:
-        return requests[PYTHON].base_image() if PYTHON in requests else ""
-    request = requests.get(NODE_JS)
-    return request.base_image() if request and not request.allows([DEFAULT_NODE]) else ""
 
 
 def _plain_site(files: Files) -> App | None:

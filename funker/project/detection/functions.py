@@ -11,7 +11,6 @@ from funker.spec.settings_table import HTTP_FIELDS, SETTINGS
 
 #: The settings that detection may give.
 DETECTED_FIELDS = (
-    "base",
     "build_command",
     "command",
     "port",

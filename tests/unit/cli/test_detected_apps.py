@@ -250,12 +250,12 @@ def test_init_names_the_processes_that_a_dockerfile_leaves_out(run_cli):
     assert "of the Procfile don't run: `release`, `mail`" in run_cli("init")[2]
 
 
-def test_the_base_image_of_this_machine_overrides_a_detected_one(run_cli, shop, monkeypatch):
-    write({"Procfile": "web: a", "runtime.txt": "python-3.11.4"})
+def test_the_base_image_of_this_machine_overrides_the_source_s_own(run_cli, shop, monkeypatch):
+    write({"Procfile": "web: python3 a.py", "runtime.txt": "python-3.11.4"})
     prepare, bases = shop.prepare, []
 
     def record_base(source, **options):
-        bases.append(options["base"])
+        bases.append(options["base"] or source.default_base)
         return prepare(source, **options)
 
     monkeypatch.setattr(shop, "prepare", record_base)
