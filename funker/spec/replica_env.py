@@ -120,7 +120,7 @@ def parse_env_file(
 ) -> dict[str, str]:
     """Read a file as Compose reads an `env_file`. A bare `NAME` takes its value from `environ`.
 
-    `warn` is called for unset variables. Raises `SpecError`, also for a value that would lose a part.
+    `warn` is called for unset variables. Raises `SpecError`, also if a value would lose a part.
     """
     try:
         text = read_text(path, limit=MAX_SETTINGS_BYTES)
@@ -131,21 +131,22 @@ def parse_env_file(
     variables: dict[str, str] = {}
     warnings: list[str] = []  # an error replaces them
     try:
-        for name, value, line in dotenv.entries(text, environ, where=path, warn=warnings.append):
-            if isinstance(value, dotenv.Truncated):
-                raise SpecError("", value.problem, hint=value.hint)
-            if value is not None:
-                variables[name] = value
-            elif name in environ:
-                variables[name] = environ[name]
-            elif name.isupper() and name.isidentifier():
-                warnings.append(f"{path}: the variable {name} isn't set and is left out")
-            else:  # it may be a further line of a secret, such as a key
-                warnings.append(
-                    f"{path}:{line}: the line has no `=` and names no variable, so it is left out"
-                )
+        entries = [*dotenv.entries(text, environ, where=path, warn=warnings.append)]
     except SpecError as error:
         raise SpecError("env-file", error.message, hint=error.hint) from None
+    for name, value, line in entries:
+        if isinstance(value, dotenv.Truncated):
+            raise SpecError("env-file", value.problem, hint=value.hint)
+        if value is not None:
+            variables[name] = value
+        elif name in environ:
+            variables[name] = environ[name]
+        elif name.isupper() and name.isidentifier():
+            warnings.append(f"{path}: the variable {name} isn't set and is left out")
+        else:  # it may be a further line of a secret, such as a key
+            warnings.append(
+                f"{path}:{line}: the line has no `=` and names no variable, so it is left out"
+            )
     for warning in warnings:
         warn(warning)
     # In other env files, a placeholder is the swarm's template, as with `docker service create`.

@@ -157,18 +157,18 @@ def _django_app(files: Files) -> App | None:
 
 def _settings_module(files: Files) -> str:
     pattern = r"""DJANGO_SETTINGS_MODULE["']\s*(?:,|\]\s*=)\s*["'](\w+(?:\.\w+)*)["']"""
-    script = files.get("manage.py", "")
+    if not (script := files.get("manage.py", "")):
+        return ""
     if match := re.search(pattern, script):
         return match[1]
-    if "django" not in script.lower():
-        return ""
-    # The script chooses the module at run time, so the server's own module has to tell.
+    # The script may choose the module at run time, so the server's own module has to tell.
     served = re.search(r"(\w+)\.([aw]sgi)\b", files.get("Procfile", ""))
     paths = [f"{served[1]}/{served[2]}.py"] if served else [*filter(_is_wsgi_module, files)]
     if len(paths) != 1 or paths[0] not in files:
         return ""
-    match = re.search(pattern, files[paths[0]])
-    return match[1] if match else f"{paths[0].partition('/')[0]}.settings"
+    if match := re.search(pattern, files[paths[0]]):
+        return match[1]
+    return f"{paths[0].partition('/')[0]}.settings" if "django" in script.lower() else ""
 
 
 def _django_settings(files: Files) -> str:

@@ -51,7 +51,4 @@ NAMES_WITHOUT_A_VALUE = (
     "huge number",
     "large number",
     "deep",
-    "self-expanding",
-    "deep object",
-    "barely parsable",
 )

@@ -13,7 +13,7 @@ from tests.waiting import WAIT_TIMEOUT_S, until
 PROCFILE = """\
 web: python3 -m http.server --bind 127.0.0.1 $PORT
 release: echo migrated >> $DATABASE
-mail: sleep 600
+worker: sleep 600
 """
 CART = """
 import funker

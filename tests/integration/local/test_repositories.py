@@ -59,12 +59,12 @@ def test_a_private_app_that_other_machines_can_reach_gets_a_warning(machine):
 
 def test_dev_starts_a_worker_only_once_the_release_command_has_succeeded(machine):
     marker = machine.sources / "migrated"
-    procfile = f"web: {SERVER} $PORT\nmail: test -e {marker} && exec sleep 600\nrelease: "
+    procfile = f"web: {SERVER} $PORT\nworker: test -e {marker} && exec sleep 600\nrelease: "
     root = write(machine, {"Procfile": f"{procfile}sleep 1; touch {marker}"})
     with dev_processes(machine.environ, machine.sources) as dev:
         server = dev(cwd=root)
-        server.wait_for("shop-mail is up")
-        with server.printing("shop-mail wasn't changed, because shop failed"):
+        server.wait_for("shop-worker is up")
+        with server.printing("shop-worker wasn't changed, because shop failed"):
             (root / "Procfile").write_text(f"{procfile}false")
-        with server.printing("shop-mail is up again"):
+        with server.printing("shop-worker is up again"):
             (root / "Procfile").write_text(f"{procfile}true")

@@ -246,6 +246,7 @@ def test_a_rollback_without_a_target_is_a_usage_error(run_cli, words):
 @pytest.mark.parametrize("with_init", [False, True])
 def test_a_procfile_is_rolled_back_with_its_workers(ok, fake_backend, with_init):
     Path("Procfile").write_text(WEB + MAIL)
+    Path("app.json").write_text('{"formation": {"mail": {}}}')
     for mode in ("good", "bad"):
         ok("deploy", "-e", f"MODE={mode}")
     if with_init:
@@ -258,6 +259,7 @@ def test_a_procfile_is_rolled_back_with_its_workers(ok, fake_backend, with_init)
 @pytest.mark.parametrize("rest", [WEB, f"{WEB}clock: python3 clock.py\n"])
 def test_a_worker_that_left_the_procfile_is_named_and_pruned(ok, run_cli, running, rest):
     Path("Procfile").write_text(rest + MAIL)
+    Path("app.json").write_text('{"formation": {"mail": {}}}')
     ok("deploy")
     ok("deploy", ".", "shop-admin")
     ok("deploy", ".", "shop-own", "--worker", "--command", "python3 own.py")

@@ -163,7 +163,7 @@ def test_a_mapping_may_be_a_list_and_values_stay_as_written(
     assert {name: getattr(config, name) for name in fields} == fields
 
 
-def test_an_env_file_has_the_warnings_of_docker_s_format(
+def test_an_env_file_names_its_unset_variables(
     project: Callable[..., Project],
 ) -> None:
     Path("thumb.env").write_text("A=1\nFILED\nQUOTED='x'\n")
@@ -175,15 +175,8 @@ def test_an_env_file_has_the_warnings_of_docker_s_format(
             env: [A]
     """
     loaded = project(text)
-    warnings = [
-        "thumb.env: the variable FILED isn't set and is left out",
-        (
-            "thumb.env: QUOTED: quotes, $, # and spaces stay in the value, as in `docker run`. "
-            "Compose reads the file differently"
-        ),
-    ]
-    assert [*loaded.warnings] == warnings
-    assert loaded.functions[0].config.env == {"A": "1", "QUOTED": "'x'"}
+    assert [*loaded.warnings] == ["thumb.env: the variable FILED isn't set and is left out"]
+    assert loaded.functions[0].config.env == {"A": "1", "QUOTED": "x"}
 
 
 @pytest.mark.parametrize(

@@ -303,7 +303,7 @@ def test_variables_are_pairs_or_names_taken_from_the_environment() -> None:
 
 def test_a_file_of_variables_is_read_as_compose_reads_it(tmp_path: Path) -> None:
     file = tmp_path / "env"
-    text = "# first\n\nA=1\nB=\"quoted\"\n  C=$A # comment\nHOME\nexport D='\x0b\u2028 $x '\nexport=2\n"
+    text = "# a\n\nA=1\nB=\"quoted\"\n  C=$A # b\nHOME\nexport D='\x0b\u2028 $x '\nexport=2\n"
     file.write_bytes(text.encode())
     expected = {"A": "1", "B": "quoted", "C": "1", "HOME": "/h", "D": "\x0b\u2028 $x "}
     expected["export"] = "2"
