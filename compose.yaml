@@ -11,9 +11,9 @@
 # Each service is a component of the controller. `funker up --backend local` also reads this file, and
 # runs the same processes on one machine, except for services with `mode: global`.
 #
-# Both `funker deploy` and this stack create the network, in either order. If the stack isn't called
-# `funker`, the network must already exist: set FUNKER_NETWORK_EXISTS=true. `docker stack rm funker`
-# removes the network unless functions still use it.
+# Both `funker deploy` and this stack create the network `funker`, in either order. If the stack isn't
+# called `funker`, that network must already exist: set FUNKER_NETWORK_EXISTS=true.
+# `docker stack rm funker` removes each network unless functions still use it.
 
 # Variables:
 #
@@ -87,7 +87,9 @@ services:
     networks:
       funker:
         # Callers and replicas resolve this name, regardless of the stack's name.
-        aliases: [funker-router]
+        aliases: &router-names [funker-router]
+      funker-private: {aliases: *router-names}
+      funker-previews: {aliases: *router-names}
     secrets: [funker-router-key, funker-anchor-key]
     volumes: [*handouts]
     stop_grace_period: 3s
@@ -250,7 +252,10 @@ services:
     networks:
       funker:
         # The last two aliases are for functions written for OpenFaaS.
-        aliases: [funker-gateway, gateway.openfaas, gateway.openfaas.svc.cluster.local]
+        aliases: &gateway-names
+          [funker-gateway, gateway.openfaas, gateway.openfaas.svc.cluster.local]
+      funker-private: {aliases: *gateway-names}
+      funker-previews: {aliases: *gateway-names}
     secrets: [funker-gateway-key]
     # Before it exits, the gateway lets its requests finish: for 8 s, or for 30 s if it finds a
     # ready gateway under FUNKER_GATEWAYS_HOST.
@@ -276,7 +281,7 @@ services:
           # The gateway holds up to 256 MiB of bodies.
           memory: 1G
 
-  # A node agent that keeps the network and the volume `handouts` alive on each node. Without a
+  # A node agent that keeps the networks and the volume `handouts` alive on each node. Without a
   # permanent container, a node tears down the network after each call and recreates it for the next,
   # so a fresh replica starts in 0.90 s instead of 0.58 s. The volume is a tmpfs, and would be lost
   # with its last container. Anchors also serve the dispatch logs in the volume to routers on other
@@ -298,6 +303,8 @@ services:
     networks:
       funker:
         aliases: [funker-anchor]
+      funker-private: {}
+      funker-previews: {}
     secrets: [funker-client-key, funker-anchor-key]
     volumes:
       - *handouts
@@ -329,6 +336,23 @@ networks:
     ipam:
       config:
         - subnet: ${FUNKER_SUBNET:-10.213.0.0/16}
+  # Web apps that only the gateway may reach are on these networks instead: those of previews on the
+  # second, and all others on the first. Docker resolves a name on the network whose name sorts first,
+  # so the controller's services reach each other on `funker`.
+  funker-private:
+    name: funker-private
+    driver: overlay
+    attachable: true
+    ipam:
+      config:
+        - subnet: 10.212.16.0/20
+  funker-previews:
+    name: funker-previews
+    driver: overlay
+    attachable: true
+    ipam:
+      config:
+        - subnet: 10.212.32.0/20
 
 volumes:
   jobs:

@@ -14,7 +14,7 @@ from ruamel.yaml import YAML
 from ruamel.yaml.scalarstring import DoubleQuotedScalarString
 
 from funker.backends.swarm.engine.objects import Resources
-from funker.backends.swarm.services.network import NETWORK
+from funker.backends.swarm.services.network import NETWORK, separate_network
 from funker.backends.swarm.services.service_settings import (
     NANO_CPUS_PER_CPU,
     NET_BIND_SERVICE,
@@ -37,13 +37,13 @@ def stack_file(functions: Iterable[FunctionConfig]) -> str:
     services = {}
     secrets = {CLIENT_SECRET}
     configs = set()
-    networks = {NETWORK}
+    networks = set[str]()
     volumes = dict[str, Any]()
     for function in functions:
         services[function.name] = _service(function)
         secrets |= {secret.source for secret in function.secrets}
         configs |= {config.source for config in function.configs}
-        networks |= {network.name for network in function.networks}
+        networks |= {*_networks(function)}
         for mount in function.mounts:
             if mount.type == "volume" and mount.source:
                 volumes[mount.source] = volumes.get(mount.source, {}) | _named_volume(mount)
@@ -109,13 +109,13 @@ def _service(function: FunctionConfig) -> dict[str, Any]:
 
 
 def _networks(function: FunctionConfig) -> Any:
-    aliases = {network.name: [*network.aliases] for network in function.networks}
+    own = separate_network(function.labels) if function.is_restricted_app else NETWORK
+    aliases: dict[str, list[str]] = {own: []}
+    for network in function.networks:
+        aliases[own if network.name == NETWORK else network.name] = [*network.aliases]
     if not any(aliases.values()):
-        return [NETWORK, *(name for name in aliases if name != NETWORK)]
-    return {
-        name: {"aliases": aliases[name]} if aliases.get(name) else {}
-        for name in dict.fromkeys((NETWORK, *aliases))
-    }
+        return [*aliases]
+    return {name: {"aliases": names} if names else {} for name, names in aliases.items()}
 
 
 def _file(attachment: Secret | Config) -> dict[str, Any]:

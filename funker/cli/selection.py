@@ -253,7 +253,6 @@ def _single_source(
     warn: Callable[[str], object],
 ) -> Selection:
     """Select the function of an image or a source, and the workers of its Procfile."""
-    from funker.project.detection.app import may_listen_publicly
     from funker.project.detection.functions import WEB_SERVER_FIELDS, describe, functions_of
     from funker.project.reader import Project, read_function
 
@@ -275,11 +274,6 @@ def _single_source(
     )
     for warning in app.warnings:
         warn(f"{name}: {warning}")
-    if not functions[0].config.public and may_listen_publicly(app):
-        warn(
-            f"{name} is private, but if its server listens on all addresses, it can be reached "
-            "directly, without signing in. Make it listen on 127.0.0.1"
-        )
     procfile = Path(origin["source"], "Procfile")
     project = (
         Project(procfile, "", "", "", "", (), functions, ()) if workers or request.prune else None

@@ -15,7 +15,6 @@ from funker.images.source.handler_arguments import (
 from funker.images.source.reader import Source
 from funker.images.source.unconverted_parameters import unconverted_parameters
 from funker.mcp.tool_schema import omitted_keywords, provider_warnings
-from funker.project.detection.app import listens_on_loopback
 from funker.spec import FunctionConfig, FunctionSpec
 from funker.spec.policies.schedule import schedule_warnings
 from funker.spec.signature import LABEL as SIGNATURE
@@ -38,20 +37,6 @@ def warnings_of(
     warnings = [f"{name}: {text}" for text in schedule_warnings(config.triggers.schedule)]
     signature = read_signature(built.labels)
     warnings += _document_warnings(name, signature_of(source, config), signature)
-    guard = "--allow-ip" if config.allow_ips else "--login-proxy" if config.login_proxy else ""
-    if guard and built.is_server and not listens_on_loopback(config.command or ""):
-        warnings.append(
-            f"{name} has `{guard}`, but if its server listens on all addresses, it can be "
-            "reached directly, around the gateway. Make it listen on 127.0.0.1"
-        )
-    if config.forward_identity and not config.login_proxy:
-        shared = (
-            ", and all users of a login proxy share one rate limit" if config.rate_limit else ""
-        )
-        warnings.append(
-            f"{name}: with `--forward-identity`, a client can choose its own X-Forwarded-User "
-            f"unless every proxy removes it{shared}. Name the proxy's key: `--login-proxy KEY`"
-        )
     if source is None:
         if unused := [field for field in ("runtime", "command") if getattr(config, field)]:
             warnings.append(

@@ -25,7 +25,6 @@ _SPEC: Mapping[str, Any] = {
     "http_path": "",
     "keep_prefix": False,
     "sticky": False,
-    "forward_identity": False,
     "login_proxy": "",
     "allow_origins": [],
     "no_wake_paths": [],
@@ -101,7 +100,6 @@ _LABELS = {
     "funker.http.redirect": "false",
     "funker.http.keep-prefix": "false",
     "funker.http.sticky": "false",
-    "funker.http.forward-identity": "false",
 }
 
 

@@ -89,7 +89,8 @@ def read(labels: Mapping[str, str], env: Mapping[str, str]) -> dict[str, Any]:
     """Return the settings of the last deploy, as far as they are known."""
     try:
         settings = dict(json.loads(labels.get(LABEL, "{}")))
-        settings.pop("hide_errors", None)  # stored up to release 0.4.0
+        for removed in ("hide_errors", "forward_identity"):  # stored up to release 0.4.0
+            settings.pop(removed, None)
         if "env" in settings:
             settings["env"] = {name: env[name] for name in settings["env"] if name in env}
     except ValueError, TypeError:  # edited by hand

@@ -50,6 +50,8 @@ SECRET_VARIABLE_PREFIX = "FUNKER_SECRET_ENV_"  # noqa: S105 - not a secret
 RUNTIME_VARIABLES = r"(FUNKER|Http)_.*|HOME|PORT|PWD|PYTHONPATH|TMPDIR|TRACEPARENT"
 #: If this variable is set, a worker whose program exits with status 0 isn't started again.
 RUN_ONCE_VARIABLE = "FUNKER_RUN_ONCE"
+#: If this variable is set, a server that listens on another address than loopback fails to load.
+LOOPBACK_ONLY_VARIABLE = "FUNKER_LOOPBACK_ONLY"
 #: Returns 200 once a gateway can route requests.
 GATEWAY_READINESS_PATH = "/healthz?ready"
 

@@ -32,7 +32,6 @@ FIELDS = (
     "public",
     "public_paths",
     "allow_origins",
-    "forward_identity",
     *(row.field for row, policy in POLICY_SETTINGS.items() if policy.canary == "access"),
 )
 _LABELS = {setting.label for setting in SETTINGS.values() if setting.field in FIELDS}
@@ -60,10 +59,9 @@ class Access:
     #: Path prefixes that need no token.
     paths: tuple[str, ...] = ()
     origins: tuple[str, ...] = ()
-    forwards_identity: bool = False
     #: The networks from which clients may come, with or without a token. Empty for all.
     networks: tuple[str, ...] = ()
-    #: The only key whose identity headers count, with or without `forwards_identity`.
+    #: The only key whose identity headers count.
     login_proxy: str = ""
 
     @classmethod
@@ -101,11 +99,10 @@ class Access:
             for origin in self.origins
             if not other._allows_origin(origin)
         ]
-        if self._trusts_more_identities(other):
-            key = self.login_proxy
-            option = f"--login-proxy {key}" if key else "--forward-identity"
-            senders = f"the key {key}" if key else "proxies"
-            exposures.append(Exposure(option, f"it gets the identity headers of {senders}"))
+        if (key := self.login_proxy) and key != other.login_proxy:
+            exposures.append(
+                Exposure(f"--login-proxy {key}", f"it gets the identity headers of the key {key}")
+            )
         if other.networks and not self.networks:
             exposures.append(
                 Exposure("--allow-ip 0.0.0.0/0,::/0", "it accepts clients from anywhere")
@@ -127,24 +124,13 @@ class Access:
         shared_origins = [o for o in origins if self._allows_origin(o) and limit._allows_origin(o)]
         if self.origins and limit.origins and not shared_origins:
             shared_origins = [NO_ORIGIN]
-        identity: Access = self
-        if self._trusts_more_identities(limit):
-            identity = Access() if limit._trusts_more_identities(self) else limit
         return Access(
             public=self.public and limit.public,
             paths=tuple(dict.fromkeys(shared_paths)),
             origins=tuple(dict.fromkeys(shared_origins)),
-            forwards_identity=identity.forwards_identity,
             networks=allowed_ips.shared(self.networks, limit.networks),
-            login_proxy=identity.login_proxy,
+            login_proxy=self.login_proxy if self.login_proxy == limit.login_proxy else "",
         )
-
-    def _trusts_more_identities(self, other: Access) -> bool:
-        if not (self.forwards_identity or self.login_proxy):
-            return False
-        if other.login_proxy:
-            return self.login_proxy != other.login_proxy
-        return not other.forwards_identity
 
     def _allows_path(self, path: str) -> bool:
         return self.public or any(f"{path}/".startswith(f"{own}/") for own in self.paths)

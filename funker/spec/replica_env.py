@@ -12,7 +12,9 @@ from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
+from funker.protocol.defaults import LOOPBACK_ONLY_VARIABLE
 from funker.spec.attachments import Mount, volume_variables
+from funker.spec.environments import temporary_owner
 from funker.spec.function import FunctionSettings
 from funker.spec.labels import URL_LABEL
 from funker.spec.parse import dotenv
@@ -31,7 +33,11 @@ URL_VARIABLE = "FUNKER_APP_URL"
 
 def environment(spec: FunctionSettings) -> dict[str, str]:
     """Return the variables of a replica that no swarm starts."""
-    return {name: without_swarm(value) for name, value in _variables(spec).items()}
+    variables = {name: without_swarm(value) for name, value in _variables(spec).items()}
+    # No network separates such an app from others. Under `dev` and `run`, nothing is deployed.
+    if spec.is_restricted_app and not temporary_owner(spec.labels):
+        variables[LOOPBACK_ONLY_VARIABLE] = "1"
+    return variables
 
 
 def _variables(spec: FunctionSettings) -> dict[str, str]:

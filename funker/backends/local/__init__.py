@@ -8,7 +8,6 @@ restart_policy      decides which replicas of a function to start and stop (pure
 process             one replica's process
 rollout             rolling updates and restarts
 preflight           tests a change in a replica that gets no calls
-open_ports          warns of an app that other machines can reach without the gateway
 one_off             runs a release command, or that of `funker exec`
 control_plane       `funker up` and `down`, and the controller's processes
 forked_module       runs a controller process as a fork of the agent

@@ -33,5 +33,5 @@ pruning_job         removes unused images on all nodes
 storage             keeps images on all nodes, and checks and cleans up the registry
 function_secrets    creates, replaces and removes the secrets of `funker secret`
 key_rotation        rotates a function's key without downtime
-keyless_functions   gives a key to each function that was deployed before `funker up`
+open_functions      gives functions the key and the network that an earlier deploy couldn't
 """

@@ -42,7 +42,7 @@ _OPTIONS = {
         retries retry_backoff idempotent workflow max_inflight job_rate record
         timeout max_stream max_body schedule_overlap schedule_missed
         isolation slots max_calls max_memory ulimit writable read_only
-        worker internet rate_limit forward_identity login_proxy allow_origin
+        worker internet rate_limit login_proxy allow_origin
         port keep_prefix sticky tool description parameter
         handler runtime static static_fallback dockerfile target pull base registry
     """,

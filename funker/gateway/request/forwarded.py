@@ -112,10 +112,6 @@ class Forwarding:
             return [*self._headers, (_PREFIX, self._outer_prefix + prefix)]
         return list(self._headers)
 
-    @property
-    def is_peer_trusted(self) -> bool:
-        return self._chain[-1].is_trusted
-
     def client(self) -> ClientAddress:
         """Return the address of the client, as in `X-Real-IP`."""
         if self._client is None:  # only admission policies need it

@@ -102,7 +102,6 @@ class Request:
             forwarding,
             prefix=head.path[: len(head.path) - len(target.path)],
             is_public=is_public or bool(session),  # `Authorization` may be the app's own
-            forwards_identity=http.forward_identity and not http.login_proxy,
         )
         #: The SHA-256 of the client's token. Empty without a token or a session.
         self.token = token or session

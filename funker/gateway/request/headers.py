@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from funker.gateway.http.types import Header
-from funker.gateway.request.forwarded import Forwarding, identity_headers, is_forwarding_header
+from funker.gateway.request.forwarded import Forwarding, is_forwarding_header
 from funker.protocol.http_tokens import TOKEN_PREFIX, credential
 
 #: Hop-by-hop headers (RFC 9110, 7.6.1). Stripped in both directions.
@@ -52,7 +52,6 @@ def filter_request_headers(
     *,
     prefix: bytes = b"",
     is_public: bool = False,
-    forwards_identity: bool = False,
 ) -> FilteredHeaders:
     """Return the headers to forward to a function, excluding `REGENERATED_HEADERS`.
 
@@ -76,8 +75,6 @@ def filter_request_headers(
         if not (header[0] in dropped or _is_forwarding_header(header[0]))
     ]
     forwarded += forwarding.headers(prefix)
-    if forwards_identity and forwarding.is_peer_trusted:
-        forwarded += [pair for pair in identity_headers(headers) if pair[0] not in dropped]
     return FilteredHeaders(forwarded, token_hash)
 
 

@@ -45,20 +45,6 @@ def server(line: str) -> dict[str, Any]:
     return {"command": as_command(line), "port": port_in(line) or DEFAULT_PORT}
 
 
-def may_listen_publicly(app: App) -> bool:
-    """Whether the app has a command that isn't known to listen only on the loopback address."""
-    command = app.settings.get("command", "")
-    return bool(command) and not listens_on_loopback(command)
-
-
-def listens_on_loopback(command: str) -> bool:
-    """Whether a server's command is known to listen only on the loopback address."""
-    return "127.0.0.1" in command or (
-        command.startswith(("uvicorn ", "daphne ", "flask "))
-        and not re.search(r" (--host|-[bh])", command)
-    )
-
-
 def port_in(line: str) -> int | None:
     """Return the fixed port in a server's command line, if there is one."""
     match = re.search(

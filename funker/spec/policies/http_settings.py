@@ -78,9 +78,7 @@ class HttpSettings(Value):
     keep_prefix: bool = False
     #: Whether a cookie ties each client to one replica (session affinity).
     sticky: bool = False
-    #: Whether the function gets all `X-Forwarded-*` headers of a trusted proxy.
-    forward_identity: bool = False
-    #: The key with whose token it gets these headers. If set, `forward_identity` has no effect.
+    #: The key with whose token the function gets `X-Forwarded-User` and similar headers.
     login_proxy: Annotated[str, BeforeValidator(_check_key_name)] = ""
     #: Origins that may send CORS requests to the function.
     allow_origins: Annotated[tuple[str, ...], BeforeValidator(parse_origins)] = ()
@@ -99,6 +97,11 @@ class HttpSettings(Value):
         """All addresses at which the gateway serves the function, starting with the main one."""
         hosts = dict.fromkeys(map(host_name, split_list(self.http_host))) if self.http_host else ()
         return [Address(host, self.http_path.rstrip("/")) for host in hosts if host]
+
+    @property
+    def restricts_clients(self) -> bool:
+        """Whether the gateway decides who may connect, or who may name the user."""
+        return not self.public or bool(self.allow_ips or self.login_proxy)
 
     @property
     def stops_first(self) -> bool:

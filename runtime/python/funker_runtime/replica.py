@@ -438,8 +438,8 @@ class Replica:
 
     @property
     def _accepts_leases(self) -> bool:
-        """A single call isn't worth a lease, and a web server has reservations instead."""
-        return not (self._once or self._settings.accepts_reservations)
+        """A single call isn't worth a lease, and a server may not be on the listener's network."""
+        return not (self._once or self._settings.server_port)
 
     def _on_lease(self, lease: Lease, now: float) -> None:
         if (gateway := self._leases.gateway_at(lease.endpoint)) is None:

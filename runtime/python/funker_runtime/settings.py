@@ -14,6 +14,8 @@ FUNKER_EXEC       a command to run with the secret variables instead of a replic
 FUNKER_MASK_OUTPUT  with FUNKER_EXEC: any value masks the secrets in the command's output
 FUNKER_CONTENT_TYPE  the content type of a program's output (guessed)
 FUNKER_SERVER_PORT  the program is an HTTP server on this port, and gets calls as requests
+FUNKER_LOOPBACK_ONLY  any value: the server fails to load if it listens on another address than
+                  loopback. The local backend sets this for apps that only the gateway may reach
 FUNKER_WORKER     `True`, with `none`: the program is a background worker, which gets no calls
 FUNKER_RUN_ONCE   any value: a worker's program isn't started again after it exits with status 0
 FUNKER_HEALTH_PATH  the path that must return a status below 400 before the server gets requests,
@@ -74,6 +76,7 @@ from funker.protocol.defaults import (
     DEFAULT_LOAD_TIMEOUT_S,
     DEFAULT_STOP_TIMEOUT_S,
     DEFAULT_STREAM_IDLE_TIMEOUT_S,
+    LOOPBACK_ONLY_VARIABLE,
     MAX_SLOTS,
     web_drain_timeout,
 )
@@ -125,6 +128,8 @@ class Settings(NamedTuple):
     internet: bool = True
     #: The program's HTTP port, or 0 if the program isn't a server.
     server_port: int = 0
+    #: Whether the server may listen only on loopback addresses.
+    is_loopback_only: bool = False
     #: Whether the program is a background worker, which keeps running and gets no calls.
     is_background_worker: bool = False
     #: The server's readiness probe as `[HOST]/PATH`. Empty for the default.
@@ -184,6 +189,7 @@ def read_settings(environ: Mapping[str, str]) -> Settings:
         writable=_writable(environ),
         internet=environ.get("FUNKER_INTERNET", "").lower() in ("", "true", "1", "yes"),
         server_port=_server_port(environ, isolation),
+        is_loopback_only=bool(environ.get(LOOPBACK_ONLY_VARIABLE)),
         is_background_worker=_is_background_worker(environ, isolation),
         health_path=environ.get("FUNKER_HEALTH_PATH", ""),
         health_interval=_seconds(environ, "FUNKER_HEALTH_INTERVAL", 0.0),

@@ -30,9 +30,11 @@ from funker.backends.swarm.services.availability import require_active
 from funker.backends.swarm.services.network import (
     NETWORK,
     REGISTRY_NETWORK,
+    SEPARATE_NETWORKS,
     choose_mtu,
     create_overlay,
     ensure_network,
+    ensure_separate_network,
     parse_subnet,
 )
 from funker.backends.swarm.services.service_reader import container_of, is_function
@@ -158,10 +160,12 @@ def _create_networks(
     existing = _network_ids(engine)
     for network in sorted(networks, key=lambda network: network["Name"] not in subnets):
         name = network["Name"]
+        pools = (network.get("IPAM") or {}).get("Config") or [{}]
         if name in subnets:
-            pools = (network.get("IPAM") or {}).get("Config") or [{}]
             subnet = subnets[name] or pools[0].get("Subnet")
             ensure_network(engine, name=name, subnet=subnet, mtu=mtu, like=network)
+        elif name in SEPARATE_NETWORKS:
+            ensure_separate_network(engine, name, subnet=pools[0].get("Subnet"))
         elif name not in existing and network.get("Driver") == "overlay":
             report_progress(f"creating the network {name}")
             without_subnet = network.copy()

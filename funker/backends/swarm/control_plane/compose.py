@@ -101,7 +101,8 @@ def tmpfs_volume_names(stack: File, name: str) -> list[str]:
 
 
 def subnet(stack: File) -> str:
-    (network,) = stack["networks"].values()
+    """Return the subnet of the stack's first network."""
+    network = next(iter(stack["networks"].values()))
     return str(network["ipam"]["config"][0]["subnet"])
 
 

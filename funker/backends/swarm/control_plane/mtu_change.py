@@ -33,7 +33,7 @@ from funker.backends.swarm.services import components, node_labels
 from funker.backends.swarm.services.availability import MTU_CHANGE_LABEL
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import (
-    NETWORK,
+    FUNCTION_NETWORKS,
     REGISTRY_NETWORK,
     create_overlay,
     find_network,
@@ -87,7 +87,7 @@ class Record(TypedDict):
 def plan(engine: Engine, mtu: int) -> Record | None:
     """Return the change that gives the networks this MTU, if any. Raises `NetworkUnusable`."""
     existing = engine.api.networks()
-    own = (find_network(existing, name) for name in (NETWORK, REGISTRY_NETWORK))
+    own = (find_network(existing, name) for name in (*FUNCTION_NETWORKS, REGISTRY_NETWORK))
     networks = [network for network in own if mtu and network and mtu_of(network) != mtu]
     if not networks:
         return None
@@ -109,7 +109,7 @@ def plan(engine: Engine, mtu: int) -> Record | None:
 
 
 def describe(record: Record) -> str:
-    networks = " and ".join(network["Name"] for network in record["networks"])
+    networks = ", ".join(network["Name"] for network in record["networks"])
     services = ", ".join(sorted(service["name"] for service in record["services"]))
     stopping = f", and stop these services meanwhile: {services}" if services else ""
     return f"recreate {networks} with the MTU {record['mtu']}{stopping}"

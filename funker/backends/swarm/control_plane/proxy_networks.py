@@ -13,7 +13,7 @@ from funker.backends.controller_settings import OFF
 from funker.backends.errors import MissingResource, NetworkUnusable
 from funker.backends.swarm.engine.objects import Network, NetworkAttachment, ServiceSpec
 from funker.backends.swarm.services.components import component_of
-from funker.backends.swarm.services.network import NETWORK, find_network
+from funker.backends.swarm.services.network import FUNCTION_NETWORKS, find_network
 
 #: The setting with the networks' names, separated by white space.
 SETTING = "FUNKER_PROXY_NETWORK"
@@ -46,7 +46,9 @@ def resolve(existing: Sequence[Network], *, given: Sequence[str], saved: Sequenc
                 f"the gateway can't join the proxy network {name}, which has been removed. Create "
                 f"it and repeat `funker up`, or discard all with `--proxy-network {OFF}`"
             )
-    ids = sorted({network["Id"] for network in networks if network["Name"] != NETWORK})
+    ids = sorted(
+        {network["Id"] for network in networks if network["Name"] not in FUNCTION_NETWORKS}
+    )
     return Resolved(names, ids, warnings)
 
 

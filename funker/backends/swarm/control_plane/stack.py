@@ -31,7 +31,7 @@ from funker.backends.swarm.engine.objects import Service
 from funker.backends.swarm.services import components
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import (
-    NETWORK,
+    FUNCTION_NETWORKS,
     REGISTRY_NETWORK,
     STACK,
     STACK_LABEL,
@@ -56,7 +56,7 @@ VOLUME_RELEASE_TIMEOUT_S = 10.0
 
 
 def down(engine: Engine) -> list[str]:
-    """Remove the controller's services, and its registry, network and keys unless still in use.
+    """Remove the controller's services, and its registry, networks and keys unless still in use.
 
     Returns a line for each change, and for each resource that is kept.
     """
@@ -110,7 +110,7 @@ def down(engine: Engine) -> list[str]:
         lines += _remove_volumes(engine)
         if registry and registry_users and to_remove:
             lines.append(f"the registry stays: {_abbreviate(registry_users)} may need its images")
-        for name in (NETWORK, *([] if registry_users else [REGISTRY_NETWORK])):
+        for name in (*FUNCTION_NETWORKS, *([] if registry_users else [REGISTRY_NETWORK])):
             removed_lines, kept_lines = _remove_network(engine, name)
             lines += [*removed_lines, *(kept_lines if to_remove else [])]
         if not secrets.secret_ids(engine):

@@ -27,10 +27,9 @@ from funker.backends.swarm.relay.client import RelayClient, RelayStream
 from funker.backends.swarm.services.availability import require_undrained
 from funker.backends.swarm.services.components import anchors, is_anchor_starting, raise_no_anchor
 from funker.backends.swarm.services.network import (
-    NETWORK,
     attachable_network_id,
     funker_network_id,
-    is_funker_network,
+    is_function_network,
 )
 from funker.backends.swarm.services.references import relay_image
 from funker.backends.swarm.services.service_reader import has_key, networks_of, variables_of
@@ -67,7 +66,7 @@ def start_on_network(
         networks: list[Network] = engine.api.networks()
         # Raises for functions that no relay can reach, with or without an anchor.
         network = relay_network(service, networks)
-        funker_networks = {net["Id"] for net in networks if is_funker_network(net)} & {network}
+        funker_networks = {net["Id"] for net in networks if is_function_network(net)} & {network}
         stream: RelayStream | None = _open_anchored(
             engine, command, networks=funker_networks, env=variables
         )
@@ -91,7 +90,7 @@ def open_controller(engine: Engine) -> RelayClient:
     engine.require_manager()
     with engine.errors():
         networks = [
-            network["Id"] for network in engine.api.networks() if is_funker_network(network)
+            network["Id"] for network in engine.api.networks() if is_function_network(network)
         ]
     stream = _open_anchored(engine, _COMMAND, networks=networks, env={})
     if stream is None:
@@ -131,8 +130,8 @@ def _open_anchored(
     """
     with engine.errors():
         for container in anchors(engine):
-            attachment = (container["NetworkSettings"]["Networks"] or {}).get(NETWORK) or {}
-            if attachment.get("NetworkID") not in networks:
+            attachments = (container["NetworkSettings"]["Networks"] or {}).values()
+            if not any(attachment.get("NetworkID") in networks for attachment in attachments):
                 continue
             try:
                 return AnchoredRelay(engine, container["Id"], command, env)

@@ -32,6 +32,7 @@ from funker.backends.swarm.rollout.replica_readiness import wait_for_preflight
 from funker.backends.swarm.services import logs
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.references import ensure_function_network
+from funker.backends.swarm.services.separation import separate
 from funker.backends.swarm.services.service_reader import networks_of, unix_time, variables_of
 from funker.backends.swarm.services.service_spec import NO_HEALTH_CHECK
 from funker.backends.swarm.services.tasks import PROGRESS_TIMEOUT_S, TaskWatch
@@ -61,14 +62,16 @@ def run_preflight(
     name = str(desired_spec["Name"])
     remove_preflights(engine, name)
     report_progress(f"{name}: starting a preflight replica, which gets no calls")
+    if is_of_stack:  # the stack's own networks may not be attachable for a relay
+        desired_spec = copy.deepcopy(desired_spec)
+        _attach(desired_spec, ensure_function_network(engine, subnet=None))
+        separate(engine, desired_spec)
     spec = preflight_spec(desired_spec, secrets.token_hex(2))
     if url_check:
         variables = url_check.preflight_variables.items()
         spec["TaskTemplate"]["ContainerSpec"]["Env"] += [
             f"{key}={value}" for key, value in variables
         ]
-    if is_of_stack:  # the stack's own networks may not be attachable for a relay
-        _attach(spec, ensure_function_network(engine, subnet=None))
     with running(engine, spec) as service:
         watch = TaskWatch(name, service["Spec"]["TaskTemplate"], desired=1)
         pulls = PullWatch(engine, name)

@@ -32,6 +32,7 @@ from funker.backends.swarm.services.components import is_adopted_service
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import network_names, retry_without_removed_networks
 from funker.backends.swarm.services.references import check_references, resolve_references
+from funker.backends.swarm.services.separation import separate
 from funker.backends.swarm.services.service_reader import (
     desired_replicas,
     is_function,
@@ -214,6 +215,7 @@ class ServiceRollout:
             removed_networks=removed_networks,
         )
         desired_spec = service_spec(resolved.spec, resolved.swarm)
+        separate(self._engine, desired_spec, removed_networks=removed_networks)
         if self._before and (created := labels_of(self._before).get(CREATED_LABEL)):
             desired_spec["Labels"][CREATED_LABEL] = created
         return desired_spec, resolved.warnings

@@ -12,7 +12,8 @@ function_services  lists, creates, updates, scales and removes services
 references         resolves the image, networks, secrets and configs that a spec refers to
 placement          evaluates placement constraints and platforms against nodes
 node_labels        changes the labels of a node
-network            the `funker` overlay network
+network            Funker's overlay networks
+separation         keeps restricted web apps off the network of the functions
 update_config      the parallelism and order of rolling updates
 health_check       the health check that signals readiness to the swarm
 tasks              derives the state of replicas from tasks

@@ -306,10 +306,14 @@ class Services:
             if container_of(latest) != container_of(service):
                 return
             force = latest["Spec"]["TaskTemplate"].get("ForceUpdate", 0)
-            access = access_of({"Spec": spec}).current.limited_to(access_of(latest).current)
+            earlier = access_of({"Spec": spec}).current
+            access = earlier.limited_to(access_of(latest).current)
+            networks = latest["Spec"]["TaskTemplate"].get("Networks") or []
             latest["Spec"] = {**copy.deepcopy(spec), "Mode": latest["Spec"]["Mode"]}
             latest["Spec"]["Labels"] = AccessState(access, access).to_labels(labels_of(latest))
             latest["Spec"]["TaskTemplate"]["ForceUpdate"] = force
+            if access != earlier:  # an app that has become private stays off the network `funker`
+                latest["Spec"]["TaskTemplate"]["Networks"] = networks
             latest["Spec"] = adjust(latest["Spec"])
 
         return self._edit(service, restore)

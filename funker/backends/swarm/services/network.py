@@ -1,8 +1,8 @@
-"""The `funker` overlay network, on which callers reach functions.
+"""Funker's overlay networks: `funker` for callers and functions, and those of `separation`.
 
-The first deploy or the controller's stack creates it. It is attachable, so standalone containers
-can join. The subnet is large because every replica start allocates an address, and the previous one
-is only released a little later.
+The first deploy or the controller's stack creates them. They are attachable, so standalone
+containers can join. The subnets are large because every replica start allocates an address, and the
+previous one is only released a little later.
 
 Docker doesn't derive an overlay's MTU from the links between the nodes. If it is too large, small
 packets pass and large ones are lost. So a new network takes the MTU of the swarm's other overlays.
@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import ipaddress
 import re
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 
 import docker.errors
 
@@ -22,8 +22,17 @@ from funker.backends.swarm.engine.objects import Network
 from funker.backends.swarm.services.placement import hostname
 from funker.progress_log import report_progress
 from funker.spec import SpecError
+from funker.spec.environments import is_preview
 
 NETWORK = "funker"
+#: The network of web apps that only the gateway may reach.
+PRIVATE_NETWORK = "funker-private"
+#: The same for previews, which mustn't reach production's apps.
+PREVIEW_NETWORK = "funker-previews"
+#: These two networks, with their default subnets.
+SEPARATE_NETWORKS = {PRIVATE_NETWORK: "10.212.16.0/20", PREVIEW_NETWORK: "10.212.32.0/20"}
+#: The networks on which replicas reach the router and the gateway.
+FUNCTION_NETWORKS = (NETWORK, *SEPARATE_NETWORKS)
 #: The network between the built-in registry and its proxies.
 REGISTRY_NETWORK = "funker-registry"
 #: Lies outside Docker's default address pools, which start at 10.0.0.0 and 172.17.0.0.
@@ -45,6 +54,11 @@ _CANDIDATE_SUBNETS = [f"10.{second}.0.0/16" for second in (*range(213, 255), *ra
 
 def network_names(engine: Engine) -> dict[str, str]:
     return {str(network["Id"]): str(network["Name"]) for network in engine.api.networks()}
+
+
+def separate_network(labels: Mapping[str, str]) -> str:
+    """Return the network of a restricted web app with these labels."""
+    return PREVIEW_NETWORK if is_preview(labels) else PRIVATE_NETWORK
 
 
 def nat_networks(networks: Sequence[Network]) -> list[str]:
@@ -131,6 +145,31 @@ def ensure_network(
         return _create(engine, {**like, "Name": name, "Attachable": True}, requested, mtu)
 
 
+def ensure_separate_network(
+    engine: Engine, name: str, *, removed_networks: Collection[str] = (), subnet: str | None = None
+) -> str:
+    """Return the ID of one of `SEPARATE_NETWORKS`, creating the network if necessary.
+
+    A new one has the MTU and the options of `funker`, such as `encrypted`. If `subnet` or its
+    default is taken, it gets a free one.
+    """
+    with engine.errors():
+        networks = [net for net in engine.api.networks() if net["Id"] not in removed_networks]
+        if (existing := find_network(networks, name)) is not None:
+            return _require_attachable(existing)
+        taken = [taken for taken, _ in (*_subnets(networks), *_addresses_of_nodes(engine))]
+    subnet = subnet or SEPARATE_NETWORKS[name]
+    main = find_network(networks, NETWORK) or {}
+    return ensure_network(
+        engine,
+        name=name,
+        subnet=str(_first_free([subnet, *_CANDIDATE_SUBNETS], taken) or subnet),
+        removed_networks=removed_networks,
+        mtu=mtu_of(main),
+        like={**main, "Labels": {STACK_LABEL: STACK}},
+    )
+
+
 def mtu_of(network: Network) -> int:
     text = (network.get("Options") or {}).get(MTU_OPTION, "")
     return int(text) if text.isdecimal() and int(text) else DEFAULT_MTU
@@ -190,8 +229,8 @@ def check_subnet(network: Network, required: str) -> None:
         )
 
 
-def is_funker_network(network: Network) -> bool:
-    return bool(network["Name"] == NETWORK and network.get("Scope") == "swarm")
+def is_function_network(network: Network) -> bool:
+    return bool(network["Name"] in FUNCTION_NETWORKS and network.get("Scope") == "swarm")
 
 
 def is_attachable(network: Network) -> bool:
@@ -211,10 +250,12 @@ def funker_network_id(networks: Sequence[Network]) -> str:
 def attachable_network_id(
     networks: Sequence[Network], network_ids: Sequence[str], *, function: str
 ) -> str:
-    """Return the ID of an attachable network among `network_ids`, preferably `funker`."""
+    """Return the ID of an attachable network among `network_ids`, preferably Funker's own."""
     joined = [network for network in networks if network["Id"] in network_ids]
     usable = [network for network in joined if is_attachable(network)]
-    usable.sort(key=lambda network: (network["Name"] != NETWORK, network_ids.index(network["Id"])))
+    usable.sort(
+        key=lambda network: (not is_function_network(network), network_ids.index(network["Id"]))
+    )
     if usable:
         return str(usable[0]["Id"])
     names = ", ".join(network["Name"] for network in joined) or "none"
@@ -265,20 +306,19 @@ def _check_free(
 def _overlap_error(
     name: str, requested: ipaddress.IPv4Network, owner: str, taken: Sequence[ipaddress.IPv4Network]
 ) -> SubnetClash:
-    candidates = (ipaddress.IPv4Network(text) for text in _CANDIDATE_SUBNETS)
-    suggestion = next(
-        (
-            subnet
-            for subnet in candidates
-            if not subnet.overlaps(requested) and not any(map(subnet.overlaps, taken))
-        ),
-        None,
-    )
+    suggestion = _first_free(_CANDIDATE_SUBNETS, [requested, *taken])
     setting = "--subnet " if name == NETWORK else "FUNKER_REGISTRY_SUBNET="
     return SubnetClash(
         f"the network {name} would have {requested}, which overlaps with {owner}",
         hint=f"Choose another: `{setting}{suggestion or 'CIDR'}`.",
     )
+
+
+def _first_free(
+    candidates: Sequence[str], taken: Sequence[ipaddress.IPv4Network]
+) -> ipaddress.IPv4Network | None:
+    subnets = map(ipaddress.IPv4Network, candidates)
+    return next((subnet for subnet in subnets if not any(map(subnet.overlaps, taken))), None)
 
 
 def _subnets(networks: Sequence[Network]) -> Iterator[tuple[ipaddress.IPv4Network, str]]:

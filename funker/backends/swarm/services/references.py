@@ -23,7 +23,12 @@ from funker.backends.swarm.engine.objects import (
 )
 from funker.backends.swarm.services import function_keys, placement
 from funker.backends.swarm.services.function_keys import ROUTER_LABEL
-from funker.backends.swarm.services.network import NETWORK, ensure_network, find_network
+from funker.backends.swarm.services.network import (
+    NETWORK,
+    SEPARATE_NETWORKS,
+    ensure_network,
+    find_network,
+)
 from funker.backends.swarm.services.service_reader import constraints_of, container_of
 from funker.backends.swarm.services.service_settings import SwarmContext
 from funker.backends.swarm.services.service_spec import CLIENT_SECRET
@@ -222,6 +227,11 @@ def _user_networks(
         network = find_network(existing, name)
         if network is None:
             _require("network", name, usable)
+        elif network["Name"] in SEPARATE_NETWORKS:
+            raise NetworkUnusable(
+                f"the network {name} is only for private web apps, which join it by themselves",
+                hint="Leave it out. To reach such an app, call it through the gateway.",
+            )
         elif network.get("Scope") != "swarm":
             raise NetworkUnusable(
                 f"the network {name} is local to a node ({network.get('Driver')})",

@@ -19,7 +19,7 @@ from funker.backends.swarm.engine.objects import (
     ServiceSpec,
 )
 from funker.backends.swarm.services.exclusion_label import is_automatic
-from funker.backends.swarm.services.network import NETWORK, STACK_LABEL
+from funker.backends.swarm.services.network import FUNCTION_NETWORKS, NETWORK, STACK_LABEL
 from funker.backends.swarm.services.service_settings import (
     read_constraints,
     read_container,
@@ -245,7 +245,7 @@ def is_key(secret: SecretReference) -> bool:
 
 
 def is_routed(spec: ServiceSpec, networks: Collection[str]) -> bool:
-    """Whether replicas can join the router. `networks` are the IDs of the `funker` network."""
+    """Whether replicas can join the router. `networks` are the IDs of `FUNCTION_NETWORKS`."""
     is_direct = variables_of(spec).get("FUNKER_ROUTER") == "direct"
     return has_key(spec) and bool(set(networks_of(spec)) & set(networks)) and not is_direct
 
@@ -260,23 +260,25 @@ def _container(spec: ServiceSpec) -> ContainerSpec:
 def spec_of(service: Service, networks: Mapping[str, str]) -> FunctionSpec:
     """Return the function spec that would deploy to this service. `networks` maps IDs to names.
 
-    Omits what a deploy adds automatically: the key, the `funker` network, the node constraint for a
+    Omits what a deploy adds automatically: the key, Funker's network, the node constraint for a
     local image, the default user, and a restriction of its access. Raises `SpecError` if no deploy
     could create the service.
     """
     image = str(container_of(service).get("Image") or "")
-    attachments = aliases_by_network(service["Spec"]).items()
+    attachments = []
+    for network_id, aliases in aliases_by_network(service["Spec"]).items():
+        name = networks.get(network_id, network_id)
+        if name not in FUNCTION_NETWORKS:
+            attachments.append(Network(name=name, aliases=tuple(aliases)))
+        elif aliases:  # in a spec, `funker` stands for whichever of them the function is on
+            attachments.append(Network(name=NETWORK, aliases=tuple(aliases)))
     stored = FunctionSpec(
         **_settings(service),
         # A stack file may refer to the image by tag, without a digest.
         image=image if "sha256:" in image else f"{image}@sha256:",
         image_name=image_of(service),
         platform=read_platform(service["Spec"]["TaskTemplate"].get("Placement") or {}),
-        networks=tuple(
-            Network(name=networks.get(network_id, network_id), aliases=tuple(aliases))
-            for network_id, aliases in attachments
-            if aliases or networks.get(network_id) != NETWORK
-        ),
+        networks=tuple(attachments),
     )
     return with_own_access(stored)
 

@@ -161,9 +161,10 @@ class SwarmJobStores:
 
     def _new_spec(self) -> ServiceSpec:
         secret_ids = secrets.all_ids(self._engine)
+        # The networks and secrets of other services may not exist yet.
         ids = compose.ResourceIds(
-            networks={NETWORK: funker_network_id(self._engine.api.networks())},
-            secrets=defaultdict(str, secret_ids),  # other services' secrets may not exist yet
+            networks=defaultdict(str, {NETWORK: funker_network_id(self._engine.api.networks())}),
+            secrets=defaultdict(str, secret_ids),
         )
         specs = compose.service_specs(self._stack, STACK, ids)
         return next(spec for spec in specs if spec["Name"] == self._specs["jobs"]["Name"])

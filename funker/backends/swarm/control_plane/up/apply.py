@@ -32,8 +32,10 @@ from funker.backends.swarm.services import components, node_labels
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import (
     NETWORK,
+    SEPARATE_NETWORKS,
     check_subnet,
     ensure_network,
+    ensure_separate_network,
     retry_without_removed_networks,
 )
 from funker.backends.swarm.services.service_reader import constraints_of
@@ -55,7 +57,7 @@ def apply(engine: Engine, plan: Plan) -> list[str]:
         stores = SwarmJobStores(engine, plan.stack, plan.state.services, config.store_url)
         choice = jobs_node.StoreChoice(node=config.jobs_node, new=config.new_jobs)
         if config.move_jobs:
-            lines += _ensure_network(engine, plan, ())[1]  # the database may be on it
+            lines += _ensure_networks(engine, plan, ())[1]  # the database may be on one
             lines += stores.move_jobs(choice)
             if stores.has_chosen_node:
                 choice = jobs_node.StoreChoice()
@@ -151,16 +153,16 @@ def _remove_secrets(store: SwarmStore, names: Collection[str]) -> None:
 def _write_services(
     engine: Engine, plan: Plan, update: RollingUpdate, port_conflicts: Mapping[str, Collection[str]]
 ) -> list[str]:
-    """Create or update the network, the keys and the services. Returns a line for each change."""
+    """Create or update the networks, the keys and the services. Returns a line for each change."""
     lines: list[str] = []
     restored_gateway = saved_settings.load(engine).get(saved_settings.RESTORED_GATEWAY)
 
     def attempt(removed_networks: Collection[str]) -> None:
-        network_id, network_lines = _ensure_network(engine, plan, removed_networks)
+        network_ids, network_lines = _ensure_networks(engine, plan, removed_networks)
         lines.extend([*network_lines, *secrets.ensure(engine)])
         if plan.shares_certificates:
             lines.extend(secrets.ensure_sync_key(engine))
-        ids = compose.ResourceIds(networks={NETWORK: network_id}, secrets=secrets.all_ids(engine))
+        ids = compose.ResourceIds(networks=network_ids, secrets=secrets.all_ids(engine))
         specs = [
             current_settings.with_operator_changes(spec, restored_gateway)
             if restored_gateway and components.component_of({"Spec": spec}) == "gateway"
@@ -181,20 +183,21 @@ def _former_https_nodes(plan: Plan) -> dict[str, set[str]]:
     return {"caddy": others} if plan.https_nodes else {}
 
 
-def _ensure_network(
+def _ensure_networks(
     engine: Engine, plan: Plan, removed_networks: Collection[str]
-) -> tuple[str, list[str]]:
-    """Return the network's ID, and a line if it is new."""
+) -> tuple[dict[str, str], list[str]]:
+    """Return the networks' IDs by name, and a line for each new one."""
     before = {network["Id"] for network in engine.api.networks()}
     subnet = compose.subnet(plan.stack)
     network_id = ensure_network(
         engine, subnet=subnet, removed_networks=removed_networks, mtu=plan.options.config.mtu
     )
-    if network_id not in before:
-        return network_id, [f"created the network {NETWORK}"]
-    if required := plan.options.config.required_subnet:
+    if network_id in before and (required := plan.options.config.required_subnet):
         check_subnet(engine.api.inspect_network(network_id), required)
-    return network_id, []
+    ids = {NETWORK: network_id}
+    for name in SEPARATE_NETWORKS:
+        ids[name] = ensure_separate_network(engine, name, removed_networks=removed_networks)
+    return ids, [f"created the network {name}" for name in ids if ids[name] not in before]
 
 
 def _save_settings(engine: Engine, plan: Plan) -> None:

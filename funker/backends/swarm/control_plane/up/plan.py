@@ -114,10 +114,10 @@ class Plan:
         network_ids = {}
         new_networks = []
         for stack in filter(None, (registry, self.stack)):
-            ((key, declared),) = stack["networks"].items()
-            network = find_network(state.networks, declared["name"])
-            network_ids[key] = network["Id"] if network else ""
-            new_networks += [] if network else [declared["name"]]
+            for key, declared in stack["networks"].items():
+                network = find_network(state.networks, declared["name"])
+                network_ids[key] = network["Id"] if network else ""
+                new_networks += [] if network else [declared["name"]]
         if network := find_network(state.networks, NETWORK):
             check_subnet(network, config.required_subnet)
         secret_ids = defaultdict(str, {item.name: item.id for item in state.secrets})

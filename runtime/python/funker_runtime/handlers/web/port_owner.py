@@ -26,6 +26,19 @@ def our_addresses() -> list[tuple[str, int]]:
     return sorted({(host, port) for name, host, port in listening_sockets() if name in open_files})
 
 
+def exposed_addresses(port: int) -> list[tuple[str, int]]:
+    """Return the hosts and ports beyond loopback on which a server with this port listens.
+
+    Its other ports count, too, because it may be a proxy in front of the app.
+    """
+    open_files = {*_open_files()}
+    listeners = [*listening_sockets()]
+    ours = {(host, number) for name, host, number in listeners if name in open_files}
+    if all(number != port for _, number in ours):  # its process is inaccessible
+        ours |= {(host, number) for _, host, number in listeners if number == port}
+    return sorted(pair for pair in ours if not (pair[0].startswith("127.") or pair[0] == "::1"))
+
+
 def is_on_all_addresses(port: int) -> bool:
     """Return whether the port has listeners, and none of them is bound to a single address."""
     hosts = {host for _, host, listen_port in listening_sockets() if listen_port == port}

@@ -126,6 +126,8 @@ class Server(ContinuousProgram):
         for url in _upstream_urls():
             while not _is_listening(url):
                 self._wait_between_probes()
+        if self._settings.is_loopback_only:
+            _require_loopback(self._port)
         if self._settings.accepts_reservations:
             direct_peers = direct_access.direct_peers(self._trusted_gateways, ready)
             self._reservations = ServerReservations(self._port, self._settings, direct_peers)
@@ -327,6 +329,16 @@ class Server(ContinuousProgram):
         self._stopping.set()
         self._close_idle_connections()  # a graceful shutdown waits for open connections
         super()._shut_down()
+
+
+def _require_loopback(port: int) -> None:
+    if exposed := port_owner.exposed_addresses(port):
+        addresses = ", ".join(f"port {number} of {host}" for host, number in exposed)
+        raise HandlerError(
+            f"the server listens on {addresses}, where other machines could open this app without "
+            f"the gateway's checks. Make it listen on {HOST}, for example with "
+            f"`--bind {HOST}:$PORT` or `app.listen(process.env.PORT, '{HOST}')`"
+        )
 
 
 def _connection(port: int) -> HTTPConnection:

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from funker.backends.swarm.keyless_functions import needs_key
+from funker.backends.swarm.open_functions import needs_key
 
 DEPLOYED = "FUNKER_FUNCTION_IMAGE=sha256:abc"
 KEY = {"File": {"Name": "funker-client-key"}}

@@ -1,12 +1,16 @@
-"""Gives a key to each function that was deployed without one, before the first `funker up`.
+"""Closes the functions that others can reach without the controller, at the end of `funker up`.
 
-One write of a service mounts the key and declares it valid, so a killed command can be repeated.
+A function that was deployed before the first `up` lacks a key. A restricted web app is then on the
+network `funker`, too, as are all apps up to release 0.4.0.
+
+One write of a service makes all of its changes, so a killed command can be repeated.
 There is no preflight, because a function must not stay open to all callers if it fails one.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection
+from typing import NamedTuple
 
 from funker.backends import restarts
 from funker.backends.errors import BackendError, Removed
@@ -16,7 +20,8 @@ from funker.backends.swarm.engine.objects import SecretReference, Service
 from funker.backends.swarm.rollout.service_change import ServiceEdit
 from funker.backends.swarm.services import function_keys
 from funker.backends.swarm.services.function_services import Services
-from funker.backends.swarm.services.network import is_funker_network
+from funker.backends.swarm.services.network import FUNCTION_NETWORKS, NETWORK, network_names
+from funker.backends.swarm.services.separation import exposing_networks, separate
 from funker.backends.swarm.services.service_reader import (
     has_key,
     networks_of,
@@ -29,50 +34,81 @@ from funker.spec.labels import KEY_LABEL
 from funker.spec.replica_env import IMAGE_VARIABLE
 
 
+class _OpenFunction(NamedTuple):
+    service: Service
+    #: Otherwise only its network is wrong.
+    needs_key: bool
+
+
 def describe(engine: Engine) -> list[str]:
-    """Return the steps that `give_keys` would take."""
-    return [f"give {name} a key, and replace its replicas" for name in _find(engine)]
+    """Return the steps that `close` would take."""
+    return [
+        f"give {name} a key, and replace its replicas"
+        if function.needs_key
+        else f"move {name} off the network {NETWORK}, and replace its replicas"
+        for name, function in _find(engine).items()
+    ]
 
 
-def give_keys(engine: Engine, operations: Operations) -> list[str]:
-    """Give the keys, and wait for the new replicas. Returns a line for each function."""
+def close(engine: Engine, operations: Operations) -> list[str]:
+    """Change the services, and wait for the new replicas. Returns a line for each function."""
     with operations.hold_all("restart", lambda: set(_find(engine))), engine.errors():
-        edits = [_with_key(engine, service) for service in _find(engine).values()]
+        functions = _find(engine)
+        edits = [_closed(engine, function) for function in functions.values()]
         # All at once, because a function without a key can't call one that has a key.
         restarts.apply_all(edits, wait=False)
         for edit in edits:
             _wait(edit)
-    return [f"gave {edit.name} a key: callers now need one, too" for edit in edits]
+    return [
+        f"gave {name} a key: callers now need one, too"
+        if function.needs_key
+        else f"moved {name} off the network {NETWORK}: functions now reach it through the gateway"
+        for name, function in functions.items()
+    ]
 
 
 def needs_key(service: Service, networks: Collection[str]) -> bool:
     """Whether Funker deployed this function without a key, and its user didn't ask for that.
 
-    `networks` are the IDs of the `funker` network.
+    `networks` are the IDs of `FUNCTION_NETWORKS`.
     """
     spec = service["Spec"]
     variables = variables_of(spec)
     return (
-        IMAGE_VARIABLE in variables
-        and not stack_of(service)
+        _is_deployed(service)
         and not has_key(spec)
         and variables.get("FUNKER_ROUTER") != "direct"
         and bool(set(networks_of(spec)) & set(networks))
     )
 
 
-def _find(engine: Engine) -> dict[str, Service]:
+def _is_deployed(service: Service) -> bool:
+    """Whether Funker deployed the function. Other services are their owners' to change."""
+    return IMAGE_VARIABLE in variables_of(service["Spec"]) and not stack_of(service)
+
+
+def _find(engine: Engine) -> dict[str, _OpenFunction]:
     with engine.errors():
-        networks = [item["Id"] for item in engine.api.networks() if is_funker_network(item)]
-    services = {service["Spec"]["Name"]: service for service in Services(engine).functions()}
-    return {
-        name: services[name] for name in sorted(services) if needs_key(services[name], networks)
-    }
+        names = network_names(engine)
+    networks = [network_id for network_id, name in names.items() if name in FUNCTION_NETWORKS]
+    functions = {}
+    for service in filter(_is_deployed, Services(engine).functions()):
+        function = _OpenFunction(service, needs_key(service, networks))
+        if function.needs_key or exposing_networks(service["Spec"], names):
+            functions[service["Spec"]["Name"]] = function
+    return dict(sorted(functions.items()))
 
 
-def _with_key(engine: Engine, service: Service) -> ServiceEdit:
+def _closed(engine: Engine, function: _OpenFunction) -> ServiceEdit:
     """Return the edit after which the service is what a deploy would write now."""
-    edit = ServiceEdit(engine, service)
+    edit = ServiceEdit(engine, function.service)
+    if function.needs_key:
+        _add_key(engine, edit)
+    separate(engine, edit.desired_spec)
+    return edit
+
+
+def _add_key(engine: Engine, edit: ServiceEdit) -> None:
     keys = function_keys.ensure(engine, edit.name, function_keys.router_key(engine))
     edit.desired_spec["Labels"][KEY_LABEL] = function_keys.label(keys)
     container = edit.desired_spec["TaskTemplate"]["ContainerSpec"]
@@ -87,7 +123,6 @@ def _with_key(engine: Engine, service: Service) -> ServiceEdit:
     container["Env"] = [
         item for item in container["Env"] if not item.startswith("FUNKER_OWN_NAMES=")
     ]
-    return edit
 
 
 def _wait(edit: ServiceEdit) -> None:
@@ -97,6 +132,6 @@ def _wait(edit: ServiceEdit) -> None:
         pass
     except BackendError as error:
         report_warning(
-            f"{edit.name} hasn't started with its key, and may be down: {error.message}. "
+            f"{edit.name} hasn't started again, and may be down: {error.message}. "
             f"See `funker logs {edit.name}`"
         )

@@ -1,0 +1,74 @@
+"""Keeps restricted web apps off the network `funker`, where functions could bypass the gateway.
+
+A function is on one of `FUNCTION_NETWORKS`. The routers, gateways and anchors are on all of them
+from the start, so adding an app restarts none of these. The network is part of the task template,
+so an app that becomes private or public gets new replicas.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import NetworkAttachment, ServiceSpec
+from funker.backends.swarm.services.network import (
+    FUNCTION_NETWORKS,
+    NETWORK,
+    ensure_separate_network,
+    network_names,
+    separate_network,
+)
+from funker.backends.swarm.services.service_reader import (
+    aliases_by_network,
+    has_key,
+    networks_of,
+    variables_of,
+)
+from funker.spec.labels import read_http
+from funker.spec.reserved_variables import PORT_VARIABLE
+
+#: The container label with an app's network. Comparisons of tasks with their service ignore the
+#: networks, so without it, replicas on the former network would count as up to date.
+_NETWORK_LABEL = "funker.network"
+
+
+def required_network(spec: ServiceSpec) -> str:
+    """Return the name of the network that a function's service belongs on. Pure.
+
+    No gateway serves a function without a key, so its callers have to reach it directly.
+    """
+    labels = spec.get("Labels") or {}
+    http = read_http(labels)
+    is_server = http.port is not None or PORT_VARIABLE in variables_of(spec)
+    is_restricted = is_server and http.restricts_clients and has_key(spec)
+    return separate_network(labels) if is_restricted else NETWORK
+
+
+def exposing_networks(spec: ServiceSpec, names: Mapping[str, str]) -> list[str]:
+    """Return the networks of Funker that a restricted app has to leave. Pure.
+
+    `names` has the names of networks by ID.
+    """
+    required = required_network(spec)
+    if required == NETWORK:
+        return []
+    joined = {names.get(network_id) for network_id in networks_of(spec)}
+    return [name for name in FUNCTION_NETWORKS if name in joined and name != required]
+
+
+def separate(engine: Engine, spec: ServiceSpec, *, removed_networks: Collection[str] = ()) -> None:
+    """Move a restricted app to its network in `spec`, with its aliases. Raises `BackendError`."""
+    if (required := required_network(spec)) == NETWORK:
+        return
+    required_id = ensure_separate_network(engine, required, removed_networks=removed_networks)
+    with engine.errors():
+        names = network_names(engine)
+    attachments: dict[str, NetworkAttachment] = {}
+    for network_id, aliases in aliases_by_network(spec).items():
+        target = required_id if names.get(network_id) in FUNCTION_NETWORKS else network_id
+        attachment = attachments.setdefault(target, {"Target": target})
+        if aliases:
+            attachment["Aliases"] = aliases
+    spec["TaskTemplate"]["Networks"] = [*attachments.values()]
+    container = spec["TaskTemplate"]["ContainerSpec"]
+    container["Labels"] = {**(container.get("Labels") or {}), _NETWORK_LABEL: required}
