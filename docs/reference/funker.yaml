@@ -54,8 +54,7 @@ functions:
     # no_wake_paths: [/robots.txt]  # with `min: 0`: requests that neither wake the app nor keep it awake
     # no_wake_agents: [Googlebot] # likewise, by a part of their User-Agent
     # sticky: true                # a cookie sends each client back to its replica
-    # forward_identity: true      # pass on X-Forwarded-User and similar headers of a trusted proxy
-    # login_proxy: sso            # the same, but only with the token of this key
+    # login_proxy: sso            # pass on X-Forwarded-User and similar headers with this key's token
 
     # Isolation and concurrency.
     isolation: process            # container, process or none

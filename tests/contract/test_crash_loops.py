@@ -57,7 +57,7 @@ def app(environ, start_response):
     start_response("200 OK", [("content-type", "application/json")])
     return [b'"hello"']
 
-make_server("", int(os.environ["PORT"]), app).serve_forever()
+make_server("127.0.0.1", int(os.environ["PORT"]), app).serve_forever()
 """
 _JAVASCRIPT = """
 if (process.env.CRASH) setTimeout(() => process.exit(7), 1000 * LIFETIME_S);

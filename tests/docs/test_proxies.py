@@ -77,7 +77,9 @@ def machine() -> Iterator[Machine]:
         machine.environ["FUNKER_HTTP"] = str(free_port())
         machine.funker.ok("up", "--backend", "local", env=machine.environ)
         machine.deploy(SHOP, "shop", public=True, http_host="shop.apps.example.com")
-        options = ["--public", "--forward-identity", "--allow-ip=127.0.0.1,192.0.2.7"]
+        key = machine.funker.ok("keys", "create", "sso", "--call", "wiki", "--json").json
+        machine.environ["PROXY_TOKEN"] = key["token"]
+        options = ["--public", "--login-proxy=sso", "--allow-ip=127.0.0.1,192.0.2.7"]
         options += [f"--port={free_port()}", "--http-host=wiki.apps.example.com"]
         source = machine.write("", "wiki", server_py=WEB_SERVER)
         machine.funker.ok("deploy", source, f"--command={sys.executable} server.py", *options)
@@ -172,8 +174,11 @@ def test_the_documented_proxy_configuration_forwards_uploads_and_streams(
         client.kill()
 
 
-def test_a_client_of_a_documented_proxy_chooses_neither_identity_nor_address(port: int) -> None:
-    received = json.loads(fetch("wiki", port))["headers"]
+def test_a_client_of_a_documented_proxy_chooses_neither_identity_nor_address(
+    machine: Machine, port: int
+) -> None:
+    as_proxy = f"-HFunker-Authorization: Bearer {machine.environ['PROXY_TOKEN']}"
+    received = json.loads(fetch("wiki", port, as_proxy))["headers"]
     assert not re.search(r"evil|192\.0\.2\.7|https", str(received))
     assert f"x-forwarded-port: {port}" in received
     refusal = json.loads(fetch("wiki", port, "--interface", "127.0.0.3"))

@@ -31,7 +31,7 @@ SETTINGS = {
         "narrow": {"public": True, "allow_origins": [OTHER_ORIGIN]},
     },
     "address": {"wide": {"public": True}, "narrow": {"public": True, "allow_ips": [OFFICE]}},
-    "identity": {"wide": {"public": True, "forward_identity": True}, "narrow": {"public": True}},
+    "identity": {"wide": {"public": True, "login_proxy": "tester"}, "narrow": {"public": True}},
 }
 #: The variable of `funker up` with which the gateway takes the tests for a proxy.
 TRUSTED_PROXIES = {"FUNKER_TRUSTED_PROXIES": "127.0.0.0/8,10.0.0.0/8,172.16.0.0/12"}
@@ -76,7 +76,7 @@ class App:
         headers = {"Origin": ORIGIN, "X-Forwarded-Email": "ann@site.example", "X-Timeout": "60"}
         if client or self.setting == "address":
             headers["X-Forwarded-For"] = client or (OFFICE if with_token else "192.0.2.1")
-        if with_token:
+        if with_token or self.setting == "identity":  # only the proxy's token names a user
             headers["Funker-Authorization"] = f"Bearer {self._token}"
         connection = http.client.HTTPConnection(self.address, timeout=WAIT_TIMEOUT_S)
         try:

@@ -438,7 +438,12 @@ def test_an_mcp_server_as_a_web_app_gets_its_own_url(local_platform, client):
 
 def test_the_url_of_a_web_app_follows_its_route(local_platform):
     route = ("--http-host=shop.example.com", "--http-path=/mcp", "--keep-prefix")
-    server = ("--command", "sh -c 'exec python3 -m http.server $PORT'", "--port", str(free_port()))
+    server = (
+        "--command",
+        "sh -c 'exec python3 -m http.server -b 127.0.0.1 $PORT'",
+        "--port",
+        str(free_port()),
+    )
     source = local_platform.write("", "shop")
     local_platform.funker.ok("deploy", source, *server, *route)
     port = local_platform.url.rpartition(":")[2]

@@ -178,14 +178,11 @@ def test_an_uptime_monitor_reaches_an_awake_app_but_does_not_keep_it_awake(platf
     assert len(app.events()) == starts
 
 
-def test_identity_headers_of_a_trusted_proxy_pass_only_by_opt_in(local_platform):
+def test_identity_headers_of_a_trusted_proxy_dont_pass_without_a_token(local_platform):
     app = EchoApp(local_platform, "behind")
     identity = {"X_Forwarded_User": "ada", "X_Forwarded_Email": "ada@example.com"}
     app.deploy("--public")
     assert not {"x-forwarded-user", "x-forwarded-email"} & app.echo(**identity)["headers"].keys()
-    app.deploy("--public", "--forward-identity")
-    expected = {("x-forwarded-user", "ada"), ("x-forwarded-email", "ada@example.com")}
-    until(lambda: expected <= app.echo(**identity)["headers"].items())
 
 
 def test_a_server_that_does_not_speak_http_1_fails_its_deploy_with_a_hint(local_platform):

@@ -141,7 +141,7 @@ def random_access(random):
         public=random.random() < 0.4,
         paths=random.choice([(), ("/hook",), ("/hook/github", "/health")]),
         origins=random.choice([(), ("*",), ("https://shop.example",)]),
-        forwards_identity=random.random() < 0.5,
+        login_proxy="sso" if random.random() < 0.5 else "",
     )
 
 

@@ -7,4 +7,4 @@ app.get('/', (request, response) => {
   response.send(`Hello, ${request.query.name ?? 'World'}!`)
 })
 
-export const server = app.listen(process.env.PORT ?? 3000)
+export const server = app.listen(process.env.PORT ?? 3000, '127.0.0.1')

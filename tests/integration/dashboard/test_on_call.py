@@ -242,7 +242,7 @@ def test_a_waiting_job_can_be_sent_its_signal(
 @pytest.fixture(scope="module")
 def cold_app_route(shop: Shop) -> str:
     """The route of an app whose only request had to wait for a slow start."""
-    server = f"sh -c 'sleep 1.5; exec {sys.executable} -m http.server $PORT'"
+    server = f"sh -c 'sleep 1.5; exec {sys.executable} -m http.server -b 127.0.0.1 $PORT'"
     options = ("--port", "3000", "--public", "--command", server, "--min", "0", "--idle", "1s")
     shop.machine.funker.ok("deploy", shop.machine.write("", "till"), *options)
     until(lambda: not shop.machine.replicas("till"), "the app sleeps")

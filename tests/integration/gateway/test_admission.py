@@ -201,7 +201,7 @@ def test_only_the_login_proxy_names_users_and_each_has_a_budget(
 ):
     start_web_app()
     sso, guest = token_key("sso"), token_key("guest")
-    settings = {"port": 1, "login_proxy": "sso", "forward_identity": True, "public_paths": "/hook"}
+    settings = {"port": 1, "login_proxy": "sso", "public_paths": "/hook"}
     report(sso, guest, web=settings)
     (key_file := tmp_path / "caddy-key").write_text(make_caddy_key())
     gateway = start(FUNKER_CADDY_KEY_FILE=str(key_file))

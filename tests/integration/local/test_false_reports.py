@@ -326,7 +326,7 @@ def test_up_restarts_a_stalled_process(machine, funker, monkeypatch, process):
 
 def test_an_app_that_only_responds_with_404_is_not_ok(machine, funker):
     source = machine.write("", "site")
-    server = f"sh -c 'exec {sys.executable} -m http.server $PORT'"
+    server = f"sh -c 'exec {sys.executable} -m http.server -b 127.0.0.1 $PORT'"
     assert funker("deploy", source, "--port", "8000", "--command", server, "--public").code == 0
     port = free_port()
     assert funker("up", "--http", port).code == 0

@@ -274,7 +274,7 @@ def test_a_command_that_creates_a_key_says_that_it_waits_for_the_reconciler(
     machine, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], command: str
 ) -> None:
     machine.backend.up({"FUNKER_HTTP": str(free_port())})
-    server = f"sh -c 'exec {sys.executable} -m http.server $PORT'"
+    server = f"sh -c 'exec {sys.executable} -m http.server -b 127.0.0.1 $PORT'"
     Funker(machine.environ).ok(
         "deploy", machine.write("", "wiki"), "--port", "8000", "--command", server
     )

@@ -48,13 +48,27 @@ def test_the_server_of_a_dockerfile_runs_from_source(machine):
     assert machine.backend.deployed()["shop"].port == port
 
 
-def test_a_private_app_that_other_machines_can_reach_gets_a_warning(machine):
+@pytest.mark.parametrize(
+    "access", [(), ("--public", "--allow-ip=192.0.2.7"), ("--public", "--login-proxy=sso")]
+)
+def test_a_restricted_app_that_other_machines_could_reach_is_refused(machine, access):
     root = write(machine, {"Procfile": "web: true && python3 -m http.server --bind $HOST $PORT"})
     machine.funker.ok("init", cwd=root)
     machine.up()
-    for flags, is_open in (("HOST=0.0.0.0", True), ("HOST=127.0.0.1", False)):
-        warnings = machine.funker.ok("deploy", "-e", flags, cwd=root).stderr
-        assert ("other machines can open shop directly" in warnings) == is_open
+
+    def deploy(host, *options):
+        return machine.funker("deploy", "-e", f"HOST={host}", *options, cwd=root)
+
+    refused = deploy("0.0.0.0", *access)
+    assert refused.code and "Make it listen on 127.0.0.1" in refused.stderr
+    assert not machine.backend.deployed()
+
+    assert deploy("0.0.0.0", "--public").code == 0
+    refused = deploy("0.0.0.0", *access)
+    assert refused.code and "Make it listen on 127.0.0.1" in refused.stderr
+    assert not machine.backend.deployed()["shop"].is_restricted_app
+
+    assert deploy("127.0.0.1", *access).code == 0
 
 
 def test_dev_starts_a_worker_only_once_the_release_command_has_succeeded(machine):

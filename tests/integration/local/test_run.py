@@ -266,7 +266,7 @@ def test_the_call_and_restart_options_exclude_each_other(command):
 
 
 def test_invite_distinguishes_a_missing_controller_from_a_missing_gateway(command):
-    server = f"sh -c 'exec {sys.executable} -m http.server $PORT'"
+    server = f"sh -c 'exec {sys.executable} -m http.server -b 127.0.0.1 $PORT'"
     assert command.run("up", "--backend", "local", "--http", "off").code == 0
     try:
         source = command.write("", "wiki")

@@ -407,7 +407,7 @@ def test_a_deploy_says_what_it_waits_for(backend):
     backend.start_with(HOOK)
     backend.old, messages = ALIVE, []
     with progress_handler(messages.append):
-        deploy(backend, Access(forwards_identity=True))
+        deploy(backend, Access(login_proxy="sso"))
     assert messages == [
         "add: narrowing its access first",
         "add: waiting for old replicas, before its access widens",

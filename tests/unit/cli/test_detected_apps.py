@@ -64,7 +64,6 @@ def test_a_deploy_runs_each_process_and_only_a_flag_makes_it_public(run_cli, sho
     code, _, err = run_cli("deploy", "-e", "A=b", *flags)
     assert code == 0, err
     assert "shop is an app with a Procfile:" in err
-    assert ("reached directly" in err) == (not flags)
     web, worker = shop.deployed()["shop"], shop.deployed()["shop-mail"]
     assert (web.port, web.public, web.release_command) == (8000, bool(flags), "./migrate $DB")
     assert (worker.worker, worker.public, worker.env) == (True, False, {"A": "b"})

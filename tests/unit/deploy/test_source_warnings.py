@@ -109,32 +109,3 @@ def test_a_schema_that_a_provider_rejects_is_reported(source_with):
     (warning,) = warnings_of(CONFIG, source, built)
     assert warning.startswith("f as an MCP tool: ")
     assert "options" in warning
-
-
-@pytest.mark.parametrize(
-    ("settings", "is_warned"),
-    [
-        ({"port": 80, "command": "uvicorn main:app --host 0.0.0.0"}, True),
-        ({"port": 80, "command": "node server.js"}, True),
-        ({"port": 80}, True),
-        ({"port": 80, "command": "uvicorn main:app"}, False),
-        ({"port": 80, "command": "gunicorn -b 127.0.0.1:80 app"}, False),
-        ({"port": 80, "command": "node server.js", "allow_ips": ()}, False),
-        ({}, False),
-    ],
-)
-def test_a_server_that_may_be_reached_around_its_allow_list_gets_a_warning(settings, is_warned):
-    config = FunctionConfig(name="f", source=".", **{"allow_ips": "192.0.2.7", **settings})
-    warnings = warnings_of(config, None, config)
-    assert any("around the gateway" in warning for warning in warnings) == is_warned
-
-
-def test_forwarding_identity_without_a_login_proxy_s_key_gets_a_warning():
-    config = FunctionConfig(
-        name="f", source=".", port=80, isolation="none", forward_identity=True, rate_limit="1/s"
-    )
-    (warning,) = warnings_of(config, None, config)
-    assert "choose its own X-Forwarded-User" in warning
-    assert "share one rate limit" in warning
-    named = config.changed(login_proxy="sso")
-    assert "X-Forwarded-User" not in str(warnings_of(named, None, named))

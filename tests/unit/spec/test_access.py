@@ -25,7 +25,6 @@ accesses = st.builds(
     public=st.booleans(),
     paths=st.lists(st.sampled_from(PATHS), unique=True).map(tuple),
     origins=st.lists(st.sampled_from(ORIGINS), unique=True).map(tuple),
-    forwards_identity=st.booleans(),
     login_proxy=st.sampled_from(["", "sso", "other"]),
     networks=st.lists(st.sampled_from(NETWORKS), unique=True).map(tuple),
 )
@@ -33,12 +32,11 @@ accesses = st.builds(
 
 def allowed(access):
     """Return what the gateway allows with these settings."""
-    any_key = ["sso", "other", "guest"] if access.forwards_identity else []
     requests = ("/", "/x", *PATHS, *(f"{path}/x" for path in PATHS))
     return {
         *(path for path in requests if access.public or is_below(path, access.paths)),
         *(origin for origin in ORIGINS if {origin, "*"} & {*access.origins}),
-        *([access.login_proxy] if access.login_proxy else any_key),
+        *([access.login_proxy] if access.login_proxy else []),
         *(client for client in CLIENTS if allows(access.networks, client)),
     }
 
@@ -98,22 +96,22 @@ def test_a_restriction_stays_pending_until_another_version_is_written():
 
 def test_each_setting_of_a_spec_is_part_of_its_access():
     origins = ("*",)
-    http = {"public": True, "public_paths": ["/a"], "forward_identity": True}
+    http = {"public": True, "public_paths": ["/a"], "login_proxy": "sso"}
     spec = FunctionSpec(name="add", image="sha256:1", allow_origins=origins, **http)
     access = Access.of(spec)
-    assert access == Access(public=True, paths=("/a",), origins=origins, forwards_identity=True)
-    assert access.to_json() == http | {"origins": ["*"]}
+    assert access == Access(public=True, paths=("/a",), origins=origins, login_proxy="sso")
+    assert access.to_json() == http | {"origins": ["*"], "policies": ["login_proxy"]}
     settings = HttpSettings.from_json(http | {"host": "a.example"})
     assert PRIVATE.applied_to(settings).to_json() == {"host": "a.example"}
     assert PUBLIC.applied_to(settings).to_json() == {"public": True, "host": "a.example"}
 
 
 def test_what_an_access_allows_beyond_another_is_named_by_its_options():
-    access = Access(paths=("/a",), origins=ORIGINS[:2], forwards_identity=True)
+    access = Access(paths=("/a",), origins=ORIGINS[:2], login_proxy="sso")
     exposures = access.beyond(Access())
     assert options_of(exposures) == (
         "`--public-path /a`, `--allow-origin *`, `--allow-origin https://a.example`, "
-        "`--forward-identity`"
+        "`--login-proxy sso`"
     )
     assert "scripts of any site can read its responses; scripts of https://a." in effects_of(
         exposures
@@ -138,7 +136,7 @@ def test_a_restriction_that_an_earlier_process_has_stored_is_read():
     labels = {"io.funker.access": '{"format":1,"own":{"public":true},"pending":true}'}
     state = AccessState(PUBLIC, PRIVATE, is_pending=True)
     assert AccessState.from_labels(labels) == state
-    defaults = {"funker.http.public": "false", "funker.http.forward-identity": "false"}
+    defaults = {"funker.http.public": "false"}
     assert state.to_labels({}) == labels | defaults
 
 
@@ -151,7 +149,7 @@ def test_a_label_is_ignored_once_the_settings_have_been_widened_by_hand():
 def test_messages_count_most_of_a_long_list_but_omit_no_option():
     networks = tuple(f"10.{number // 250}.{number % 250}.0/24" for number in range(600))
     paths = tuple(f"/{number}" for number in range(600))
-    wide = Access(paths=paths, forwards_identity=True, networks=networks)
+    wide = Access(paths=paths, login_proxy="sso", networks=networks)
     exposures = wide.beyond(Access(networks=("192.0.2.7/32",)))
     dropped = ", ".join(dropped_options({"allow_ips": [*networks], "public": True}, {}))
 
@@ -159,5 +157,5 @@ def test_messages_count_most_of_a_long_list_but_omit_no_option():
         assert "10.0.0.0/24" in text
         assert "595 more" in text
         assert len(text) < 600
-    assert "--forward-identity" in options_of(exposures)
+    assert "--login-proxy sso" in options_of(exposures)
     assert "--public" in dropped

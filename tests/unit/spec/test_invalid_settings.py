@@ -26,7 +26,6 @@ STRICTEST = {
     "allow_ip": ("allow_ips", NOBODY),
     "rate_limit": ("allow_ips", NOBODY),
     "allow_origin": ("allow_origins", (NO_ORIGIN,)),
-    "forward_identity": ("forward_identity", False),
     "login_proxy": ("login_proxy", GATEWAY),
     "update_order": ("update_order", "stop-first"),
     "max_inflight": ("max_inflight", 1),
@@ -58,7 +57,7 @@ def test_an_invalid_label_has_its_strictest_effect(option):
     row = SETTINGS[option]
     field, value = STRICTEST[option]
     assert read({row.label: TYPO})[field] == value
-    if option not in ("public", "forward_identity"):  # any other word means false
+    if option != "public":  # any other word means false
         (problem,) = read_policies({row.label: TYPO}).problems
         assert problem.startswith(f"label {row.label}: ")
 

@@ -7,7 +7,7 @@ import json
 import pytest
 
 from funker.images.source.entrypoint import parse_command
-from funker.project.detection.app import as_command, may_listen_publicly
+from funker.project.detection.app import as_command
 from funker.project.detection.apps import app_without_image, detect_app
 from funker.project.detection.directory import detect_in
 from funker.project.detection.functions import DETECTED_FIELDS
@@ -214,14 +214,6 @@ def test_other_directories_are_not_apps(files):
 def test_a_risky_setup_gets_a_warning(files, warning):
     (found,) = detect_app(files).warnings
     assert warning in found
-
-
-@pytest.mark.parametrize(
-    ("line", "is_open"),
-    [("gunicorn a", True), ("uvicorn a --host ::", True), ("uvicorn a", False), (GUNICORN, False)],
-)
-def test_only_known_commands_count_as_listening_on_loopback(line, is_open):
-    assert may_listen_publicly(detect_app({"Procfile": f"web: {line}"})) == is_open
 
 
 def test_a_bot_has_a_worker_and_no_web_server():
