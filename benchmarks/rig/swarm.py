@@ -106,7 +106,7 @@ class Rig:
                         self._engine, compiled=self._compiled, proxy_network=self._proxy_network
                     )
                 )
-                (self.network,) = self._docker.networks.list(names=[NETWORK])
+                self.network = self._docker.networks.get(NETWORK)
             else:
                 self.network = self._docker.networks.create(
                     self.full_name("net"), driver="overlay", attachable=True

@@ -12,6 +12,7 @@ import pytest
 from playwright.sync_api import expect
 
 from funker.backends.swarm.adopted.leaving import HAND_BACK_LABEL
+from funker.backends.swarm.services.network import FUNCTION_NETWORKS
 from funker.backends.swarm.services.service_reader import unix_time
 from funker.images.languages.language_versions import DEFAULT_BASE
 from tests.command_line import Funker
@@ -149,7 +150,7 @@ def request(stack, method, path, body=None):
 
 
 def test_up_joins_the_proxy_network_and_prints_the_proxy_s_configuration(engine, stack):
-    assert gateway_networks(engine) == {"funker", stack.network}
+    assert gateway_networks(engine) == {*FUNCTION_NETWORKS, stack.network}
     assert f"the environment of {stack / 'proxy'}" in stack.instructions
     assert f"funker up --traefik {stack / 'proxy'}\n" in stack.instructions
     assert "_ENDPOINT=http://funker_gateway:8082/traefik\n" in stack.instructions
@@ -320,7 +321,7 @@ def test_up_keeps_an_operator_s_network_and_tolerates_a_removed_one(
     for name in (manual, removed):
         engine.networks.create(name, driver="overlay")
     funker.ok("up", "--proxy-network", removed)
-    assert gateway_networks(engine) == {"funker", stack.network, removed}
+    assert gateway_networks(engine) == {*FUNCTION_NETWORKS, stack.network, removed}
     funker.ok("down", "-y")
     engine.networks.get(removed).remove()
     until(lambda: not engine.networks.list(names=[removed]))
@@ -328,5 +329,5 @@ def test_up_keeps_an_operator_s_network_and_tolerates_a_removed_one(
     changes = (f"--network-add={manual}", f"--label-add={HAND_BACK_LABEL}=true")
     docker_command("service", "update", "--detach", *changes, "funker_gateway")
     funker.ok("up", "--proxy-network", "off")
-    assert gateway_networks(engine) == {"funker", manual}
+    assert gateway_networks(engine) == {*FUNCTION_NETWORKS, manual}
     assert HAND_BACK_LABEL not in engine.api.inspect_service("funker_gateway")["Spec"]["Labels"]

@@ -166,8 +166,7 @@ def test_up_lists_its_changes_and_a_second_up_changes_nothing(
 ) -> None:
     planned = dry_run(engine, funker)
     created = funker.ok("up").stdout.splitlines()
-    if created[0] == "created the network funker":  # unless another test has already done so
-        del created[0]
+    created = [line for line in created if "the network" not in line]  # they may exist already
     assert created == [
         "created the secret funker-router-key",
         "created the secret funker-client-key",
@@ -180,7 +179,7 @@ def test_up_lists_its_changes_and_a_second_up_changes_nothing(
         "created the service funker_gateway",
         "created the service funker_anchor",
     ]
-    steps = [step for step in planned if step != "create the network funker"]
+    steps = [step for step in planned if "the network" not in step]
     assert steps == [line.replace("created", "create") for line in created]
     assert dry_run(engine, funker) == []
     before = tasks(engine)
@@ -454,9 +453,17 @@ def test_down_keeps_network_and_keys_for_functions(
     ]
     assert lines[6].startswith("the network funker stays: ")
     assert name in lines[6]
-    assert lines[7] == f"the keys stay: {name} may be using them"
+    assert lines[7:] == [
+        "removed the network funker-private",
+        "removed the network funker-previews",
+        f"the keys stay: {name} may be using them",
+    ]
     created = funker.ok("up").stdout.splitlines()
-    assert created == [f"created the service {component}" for component in SERVICES]
+    assert created == [
+        "created the network funker-private",
+        "created the network funker-previews",
+        *(f"created the service {component}" for component in SERVICES),
+    ]
     function.remove()
 
 

@@ -16,7 +16,7 @@ import pytest
 from funker.backends.swarm.control_plane import mtu_change
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.docker_context import Endpoint
-from funker.backends.swarm.services.network import MTU_OPTION
+from funker.backends.swarm.services.network import FUNCTION_NETWORKS, MTU_OPTION
 from tests.cluster import Cluster
 from tests.swarm.test_nodes import registry_image
 from tests.waiting import until
@@ -65,7 +65,7 @@ def test_nodes_names_a_wrong_mtu_and_its_remedy_makes_large_calls_work(
         return False
 
     def mtus() -> list[str | None]:
-        networks = (manager.networks.get(name) for name in ("funker", "funker-registry"))
+        networks = (manager.networks.get(name) for name in (*FUNCTION_NETWORKS, "funker-registry"))
         return [network.attrs["Options"].get(MTU_OPTION) for network in networks]
 
     with contextlib.closing(docker.DockerClient(two_nodes.hosts[0], timeout=300)) as manager:
@@ -75,7 +75,7 @@ def test_nodes_names_a_wrong_mtu_and_its_remedy_makes_large_calls_work(
         manager.networks.create("web", driver="overlay", options={MTU_OPTION: "1400"})
         env["FUNKER_PLACEMENT"] = "node.hostname==node1"
         run("up", "--with-registry", "--http", "8080")
-        assert mtus() == ["1400", "1400"]
+        assert mtus() == ["1400"] * 4
         (tmp_path / "handler.py").write_text(HANDLER)
         on_node2 = ("--constraint", "node.hostname==node2", "--isolation", "process")
         run("deploy", tmp_path, "big", "--public", *on_node2)
@@ -97,7 +97,7 @@ def test_nodes_names_a_wrong_mtu_and_its_remedy_makes_large_calls_work(
 
             assert "needs confirmation" in funker(*remedy, env=env).stderr
             assert "recreated the network funker with" in run(*remedy, "-y").stdout
-            assert mtus() == [remedy[-1]] * 2
+            assert mtus() == [remedy[-1]] * 4
             until(is_answered, "the function on the new network")
             assert request(text="x" * SIZE) == str(SIZE).encode()
             assert request(download=True) == b"x" * SIZE
@@ -113,5 +113,5 @@ def test_nodes_names_a_wrong_mtu_and_its_remedy_makes_large_calls_work(
         for command in (["call", "big"], ["scale", "big=1"], ["nodes"]):
             assert "MTU is incomplete" in funker(*command, env=env).stderr
         assert "--mtu 1200" in run("up").stderr
-        assert mtus() == ["1200"] * 2
+        assert mtus() == ["1200"] * 4
         assert run("nodes", "--json").json[1]["large_packets"] == "ok"

@@ -309,7 +309,7 @@ def test_either_the_stack_file_or_a_deploy_creates_the_network(
     done = swarm.deploy(spec)
     assert done.outcome == ("created" if first == "stack" else "unchanged")
     assert _call(swarm, spec.name) == b"2"
-    (network,) = manager.networks.list(names=["funker"])
+    network = manager.networks.get("funker")
     assert network.attrs["IPAM"]["Config"][0]["Subnet"] == "10.213.0.0/16"
     anchor = manager.services.get("funker_anchor").attrs["Spec"]
     assert anchor["TaskTemplate"]["RestartPolicy"] == {

@@ -8,6 +8,7 @@ import os
 
 import pytest
 
+from funker.backends.swarm.services.network import FUNCTION_NETWORKS
 from tests.conda_forge import conda_program
 from tests.swarm.adopted_stacks import PROXY_NETWORK, TRAEFIK, Swarm, request, traefik
 from tests.waiting import until
@@ -89,7 +90,7 @@ def test_arguments_are_added_once_and_a_later_up_changes_no_traefik(swarm, progr
         networks = {
             swarm.api.inspect_network(each["Target"])["Name"] for each in gateway["Networks"]
         }
-        assert networks == {"funker", PROXY_NETWORK}
+        assert networks == {*FUNCTION_NETWORKS, PROXY_NETWORK}
         assert "nothing was changed" in swarm.funker.ok("up", "--traefik", deployed.name).stdout
 
         swarm.deploy("flags", {"traefik": service})

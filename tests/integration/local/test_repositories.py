@@ -2,6 +2,8 @@
 
 import subprocess
 
+import pytest
+
 from funker.backends import dev_discovery
 from tests.integration.local.dev_process import FUNKER, dev_processes, request
 from tests.ports import free_port
@@ -60,12 +62,14 @@ def test_a_restricted_app_that_other_machines_could_reach_is_refused(machine, ac
         return machine.funker("deploy", "-e", f"HOST={host}", *options, cwd=root)
 
     refused = deploy("0.0.0.0", *access)
-    assert refused.code and "Make it listen on 127.0.0.1" in refused.stderr
+    assert refused.code
+    assert "Make it listen on 127.0.0.1" in refused.stderr
     assert not machine.backend.deployed()
 
     assert deploy("0.0.0.0", "--public").code == 0
     refused = deploy("0.0.0.0", *access)
-    assert refused.code and "Make it listen on 127.0.0.1" in refused.stderr
+    assert refused.code
+    assert "Make it listen on 127.0.0.1" in refused.stderr
     assert not machine.backend.deployed()["shop"].is_restricted_app
 
     assert deploy("127.0.0.1", *access).code == 0

@@ -204,7 +204,7 @@ class SwarmController(Controller):
         yield Services, "remove", _noop
         yield builtin_registry, "up", self._add_registry
         yield jobs_node, "label_node", _noop
-        yield apply, "_ensure_network", lambda *_: ("", [])
+        yield apply, "_ensure_networks", lambda *_: ({}, [])
         yield SwarmJobStores, "run", _no_old_store
         yield jobs_node, "problem", lambda _: None
         yield readiness, "wait", _noop

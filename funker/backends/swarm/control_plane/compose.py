@@ -89,9 +89,10 @@ def service_specs(stack: File, name: str, resource_ids: ResourceIds) -> list[Ser
 
 
 def specs_by_component(stack: File, name: str) -> dict[str, ServiceSpec]:
-    """Return the service specs by component name, with empty IDs for networks and secrets."""
-    empty_ids = ResourceIds(networks=defaultdict(str), secrets=defaultdict(str))
-    return dict(zip(stack["services"], service_specs(stack, name, empty_ids), strict=True))
+    """Return the service specs by component name, with placeholders for IDs."""
+    networks = {network: network for network in stack["networks"]}
+    placeholders = ResourceIds(networks=networks, secrets=defaultdict(str))
+    return dict(zip(stack["services"], service_specs(stack, name, placeholders), strict=True))
 
 
 def tmpfs_volume_names(stack: File, name: str) -> list[str]:

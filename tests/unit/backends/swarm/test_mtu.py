@@ -96,8 +96,8 @@ def test_restored_networks_fit_both_swarms_and_stay_encrypted(
 @pytest.mark.parametrize("file", ["compose.yaml", "compose.registry.yaml"])
 def test_the_stack_files_leave_the_mtu_to_the_engine(file):
     # The option hides the engine's default even if it is 0, and an empty value is an error.
-    (network,) = compose.load([packaged.text(file)], {})["networks"].values()
-    assert MTU_OPTION not in network.get("driver_opts", {})
+    for network in compose.load([packaged.text(file)], {})["networks"].values():
+        assert MTU_OPTION not in network.get("driver_opts", {})
 
 
 @pytest.mark.parametrize("lost_round", [None, 0, 1, 2])

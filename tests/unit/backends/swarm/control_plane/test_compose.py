@@ -19,7 +19,7 @@ from funker.spec import SpecError
 
 ROOT = Path(__file__).resolve().parents[5]
 IDS = ResourceIds(
-    networks={"funker": "net1"},
+    networks={"funker": "net1", "funker-previews": "net3", "funker-private": "net4"},
     secrets={
         "funker-router-key": "secret1",
         "funker-client-key": "secret2",
@@ -106,7 +106,10 @@ def test_the_router_spec_equals_that_of_docker_stack_deploy() -> None:
                 "Constraints": ["node.platform.os==linux", "node.labels.funker.avoid.router!=true"],
                 "MaxReplicas": 1,
             },
-            "Networks": [{"Target": "net1", "Aliases": ["funker-router", "router"]}],
+            "Networks": [
+                {"Target": network, "Aliases": ["funker-router", "router"]}
+                for network in ("net1", "net3", "net4")
+            ],
             "LogDriver": {"Name": "json-file", "Options": {"max-size": "10m", "max-file": "3"}},
         },
         "Mode": {"Replicated": {"Replicas": 1}},

@@ -478,7 +478,7 @@ def test_listing_functions_takes_no_request_for_each_of_them(swarm):
         requests.clear()
         Swarm(swarm.engine).functions()
         counts.add(len(requests))
-    assert counts == {5}
+    assert counts == {6}
 
 
 @pytest.mark.parametrize(
