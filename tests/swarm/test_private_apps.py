@@ -132,8 +132,13 @@ def test_an_app_changes_its_network_with_its_access(apps, names):
 
     apps.funker.ok("rollback", app)
     assert not apps.reaches(apps.function, app)
-    apps.deploy(app, "-e", "A=1", "--canary", "10%")
-    assert apps.networks(f"{app}--next") == {"funker-private"}
+    with apps.funker.started("deploy", apps.source, app, *SERVER, "--canary", "10%") as command:
+        try:
+            until(lambda: apps.networks(f"{app}--next"), "the canary")
+            assert apps.networks(f"{app}--next") == {"funker-private"}
+            apps.funker.ok("rollback", app)
+        finally:
+            command.kill()
 
 
 def test_the_private_app_of_a_preview_has_another_network_than_production(apps, names):
@@ -166,7 +171,7 @@ def test_up_moves_a_private_app_off_the_network_of_the_functions(apps, names, do
     as_before = ("--network-rm", "funker-private", "--network-add", "funker")
     docker_command("service", "update", *as_before, "--container-label-rm", "funker.network", app)
     assert apps.reaches(apps.function, app)
-    assert f"move {app} off the network funker" in apps.funker.ok("up", "--dry-run").stdout
+    assert f"move {app} off the network funker" in apps.funker("up", "--dry-run").stdout
 
     assert f"moved {app} off the network funker" in apps.funker.ok("up").stdout
     assert not apps.reaches(apps.function, app)
