@@ -24,10 +24,11 @@ def stack(funker, control_plane, names, docker_command):
 
     def deploy(version, access, **variables):
         labels = {"funker.function": "true", "funker.port": "8000"}
+        network = "funker" if access == "wide" else "funker-private"
         service = {
             "image": image,
             "environment": {"VERSION": str(version), "ACCESS": access, **variables},
-            "networks": ["funker"],
+            "networks": [network],
             "secrets": ["funker-client-key"],
             "stop_grace_period": "105s",
             "deploy": {
@@ -40,7 +41,7 @@ def stack(funker, control_plane, names, docker_command):
         file = {
             "version": "3.8",
             "services": {"web": service},
-            "networks": {"funker": {"external": True}},
+            "networks": {network: {"external": True}},
             "secrets": {"funker-client-key": {"external": True}},
         }
         docker_command("stack", "deploy", "-c", "-", name, stdin=json.dumps(file))
@@ -77,3 +78,4 @@ def test_an_automatic_rollback_keeps_the_narrower_access(stack, engine, funker):
         note = "Rolled back: the narrower access stays, without `--public`"
         until(lambda: note in funker.ok("ls").stderr, "the rollback")
         app.until_settled(1, is_wide=False)
+    assert funker.ok("inspect", app.name, "--json").json["networks"] == ["funker-private"]

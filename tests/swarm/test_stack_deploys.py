@@ -39,7 +39,7 @@ def stack(engine, control_plane, names, docker_command):
     def deploy(image, labels=None, *, memory="200M", **fields):
         service = {
             "image": engine.images.get(image).id,  # for `funker/NAME`, Swarm would ask Docker Hub
-            "networks": ["funker"],
+            "networks": ["funker-private"],
             "secrets": ["funker-client-key"],
             "stop_grace_period": "105s",
             "deploy": {
@@ -53,7 +53,7 @@ def stack(engine, control_plane, names, docker_command):
         file = {
             "version": "3.8",
             "services": {"web": service},
-            "networks": {"funker": {"external": True}},
+            "networks": {"funker-private": {"external": True}},
             "secrets": {"funker-client-key": {"external": True}},
         }
         arguments = ("stack", "deploy", "--resolve-image=never", "-c", "-", name)
