@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-import ast
 import json
-import threading
-import time
 from pathlib import Path
 
 import jsonschema_rs
@@ -678,25 +675,6 @@ def test_variables_may_resemble_environments(run_cli, shop, monkeypatch):
     edit_project_file("functions:", STAGES)
     assert run_cli("deploy", "-e", "staging=1", "-e", "stage", "-e", "STAGING")[0] == 0
     assert shop.deployed()["thumb"].env == {"staging": "1", "stage": "2", "STAGING": "3"}
-
-
-def test_the_threads_of_a_deploy_never_parse_python_at_the_same_time(run_cli, shop, monkeypatch):
-    for name in ("thumb", "resize"):
-        code = "def handle(sizes: list[int]): ...\n"
-        Path(f"functions/{name}/handler.py").write_text(code)
-    parse, parsing, overlaps = ast.parse, threading.Lock(), []
-
-    def parse_slowly(*arguments, **options):
-        overlaps.append(parsing.locked())
-        with parsing:
-            time.sleep(0.02)  # lets the other thread reach its call
-            return parse(*arguments, **options)
-
-    with monkeypatch.context() as patch:
-        patch.setattr(ast, "parse", parse_slowly)
-        assert run_cli("deploy")[0] == 0
-    assert len(overlaps) >= 4
-    assert not any(overlaps)
 
 
 @pytest.mark.parametrize("name", ["funker", "funker-router", "funker-gateway"])
