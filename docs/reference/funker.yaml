@@ -71,8 +71,8 @@ functions:
     parameters: ["url: str", "width: int = 200"]   # default: those of a Python handler
 
     watch: 5m                     # roll back a version that crash-loops within this time after its deploy, or off
-    replay_check: warn            # if a new version breaks waiting workflows: warn, error or off
-    url_check: true               # request a public web app's URL from each new version
+    replay_check: true            # refuse a new version that breaks waiting workflows
+    url_check: true               # request a web app's URL from each new version
     update_order: start-first     # stop-first for apps that lock their data
     release_command: python3 migrate.py   # runs once in a new image, before it gets traffic
 

@@ -178,8 +178,6 @@ def deploy(
     `assign_version`. `network` is the network on which callers reach the function.
     """
     name = spec.name
-    if url_check:
-        url_check.prepare()
     if with_release_command:
         operations.wait_for_release_command(main_function(name, spec.labels))
     plan = rollout.prepare()
@@ -276,7 +274,7 @@ def _wait(rollout: Rollout, progress: _Progress, url_check: UrlCheck | None) -> 
     try:
         rollout.wait()
         if url_check:
-            url_check.judge_replicas(progress.spec.name)
+            url_check.judge_replicas(progress.spec.name, is_new=progress.plan.restarted)
         progress.is_verified = True
     except Unverified as error:
         if progress.plan.restarted and not (progress.is_verified or progress.is_new):

@@ -293,7 +293,7 @@ class NodesNotReady(BackendError):
 
 
 class UrlCheckFailed(DeployFailed):
-    """Raised when a web app's URL works in the old version, but not in the new one."""
+    """Raised when a web app's URL is broken in its new replicas."""
 
 
 class ReleaseCommandFailed(DeployFailed):

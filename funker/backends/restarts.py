@@ -2,7 +2,7 @@
 
 Such a change creates no version, so it can't be rolled back later. Each function must therefore
 pass a preflight first, in which a replica loads its handler and then stays up for
-`PREFLIGHT_STABLE_S`. A public web app must pass the URL check, too.
+`PREFLIGHT_STABLE_S`. A web app must pass the URL check, too.
 """
 
 from __future__ import annotations
@@ -76,7 +76,6 @@ class _UrlCheckedRestart:
         return self._restart.is_verified
 
     def verify(self, *, stable_s: float, url_check: UrlCheck | None = None) -> None:
-        self._url_check.prepare()
         self._restart.verify(stable_s=stable_s, url_check=url_check or self._url_check)
 
     def write(self) -> None:

@@ -1,11 +1,11 @@
-"""The URL check: one anonymous GET for a public web app's URL, sent to its new version.
+"""The URL check: one anonymous GET for a web app's URL, sent to its new version.
 
 - A preflight replica sends the request to its own server, before it replaces anything. Where no
   preflight does, the request goes through the router once the new replicas are up.
-- A version is broken if two requests end in the same of `FAILURES`. With status 500 it is only
-  suspect: many a working API gives that for a path that it doesn't expect.
-- Both are refused if the old version is awake and works. Otherwise they stay, so that they can be
-  repaired, and the deploy of a broken one reports an error. Any other problem is a warning.
+- A version is broken if two requests end in the same of `FAILURES`. Any other problem is a warning,
+  unless the app is private: it may well refuse an anonymous request.
+- A broken version is refused, whatever the state of the previous one. If there is nothing to return
+  to, it stays so that it can be repaired, and its deploy reports an error.
 - Restarts and new secret values are checked in the same way, with new replicas as the new version.
 - Redirects aren't followed, and no request wakes an app.
 """
@@ -39,7 +39,6 @@ from funker.util.url_statuses import (
     BODY_TIMEOUT_S,
     FAILURES,
     HTTPS_REDIRECT,
-    INTERNAL_ERROR,
     NO_RESPONSE,
     SELF_REDIRECT,
     TIMEOUT_S,
@@ -71,10 +70,8 @@ _REMEDIES = {
     ),
     HTTPS_REDIRECT: "Turn the app's redirect off, or use `funker up --https` and `--http-host`.",
 }
-_DEPLOY_COMPARISON = "in the new version, but works in the old one"
-_RESTART_COMPARISON = "in the new replicas, but works in the old ones"
-_RESTART_HINT = "`--no-url-check` turns this check off."
-_DEPLOY_HINT = "`--health-path` checks another path instead, and `--no-url-check` turns this off."
+_RESTART_HINT = "`--no-url-check` skips this check once."
+_DEPLOY_HINT = "`--health-path` checks another path instead, and `--no-url-check` skips this once."
 
 
 class CheckedBackend(Protocol):
@@ -83,6 +80,7 @@ class CheckedBackend(Protocol):
     def deployed(self) -> dict[str, FunctionSpec]: ...
     def gateway(self) -> str: ...
     def https(self) -> int: ...
+    def has_controller(self) -> bool: ...
     def controller(self) -> contextlib.AbstractContextManager[Transport]: ...
     def logs(self, name: str, *, tail: int) -> Iterable[LogLine]: ...
 
@@ -93,14 +91,12 @@ class _Asleep(FunkerError):
 
 def verdict(
     statuses: Sequence[int], *, has_domain: bool = False
-) -> Literal["ok", "warn", "suspect", "broken"]:
+) -> Literal["ok", "warn", "broken"]:
     """Judge the result of `statuses_of`."""
     if all(status < 400 and status not in _PROBLEMS for status in statuses):
         return "ok"
     if has_domain and HTTPS_REDIRECT in statuses:  # the user's own proxy may serve HTTPS
         return "warn"
-    if statuses.count(INTERNAL_ERROR) > 1:
-        return "suspect"
     return "broken" if any(statuses.count(status) > 1 for status in FAILURES) else "warn"
 
 
@@ -172,16 +168,11 @@ class UrlCheck:
         self._old = next((each for each in deployed if each.name == spec.name), None)
         self._gateway, self._https = backend.gateway(), backend.https()
         self._hosts = {address.host for each in deployed for address in each.addresses}
-        self._comparison = _RESTART_COMPARISON if is_restart else _DEPLOY_COMPARISON
         self._hint = _RESTART_HINT if is_restart else _DEPLOY_HINT
-        self._is_restart = is_restart
         self._is_judged = False
-        #: Whether the old version worked before it was replaced. False if it wasn't asked.
-        self._old_worked = False
-        #: Empty if there is no gateway, and so nothing to check.
         self.url = self._url_of(spec)
         self.warnings: list[str] = []
-        #: Set if a deploy's version is broken, but isn't refused.
+        #: Set if the version is broken, but there is none to return to.
         self.error: UrlCheckFailed | None = None
 
     @property
@@ -190,12 +181,6 @@ class UrlCheck:
         if not self._spec.has_long_lived_server:
             return {}
         return {VARIABLE: json.dumps(self._request_to(self._spec))}
-
-    def prepare(self) -> None:
-        """Ask the old version now, if it will be gone before the new one can be asked."""
-        stops_first = self._spec.stops_first or (self._old is not None and self._old.stops_first)
-        if stops_first or not self.preflight_variables:
-            self._old_worked = self._old_works()
 
     def judge_preflight(
         self, read: Callable[[], Sequence[int] | None], output: Callable[[], str]
@@ -208,11 +193,15 @@ class UrlCheck:
         while not statuses and time.monotonic() < deadline:
             time.sleep(_POLL_INTERVAL_S)
             statuses = read()
-        self._judge(statuses or [NO_RESPONSE], self._old_works, output)
+        self._judge(statuses or [NO_RESPONSE], output, is_new=True)
 
-    def judge_replicas(self, name: str, *, may_sleep: bool = False) -> None:
-        """Ask the replicas of the function or of its canary, unless a preflight has been judged."""
-        if self._is_judged:
+    def judge_replicas(self, name: str, *, is_new: bool = True, may_sleep: bool = False) -> None:
+        """Ask the replicas of the function or of its canary, unless a preflight has been judged.
+
+        `is_new` is false if they are the replicas of the previous version.
+        """
+        has_router = self._spec.env.get("FUNKER_ROUTER") != "direct"
+        if self._is_judged or not (has_router and self._backend.has_controller()):
             return
         report_progress(f"{self._spec.name}: requesting {self.url}")
         wait_s = 0.0 if may_sleep else _JOIN_TIMEOUT_S
@@ -226,20 +215,15 @@ class UrlCheck:
                 self.warnings.append(f"{self.url} can't be checked: {error.message}")
             return
 
-        def old_works() -> bool:
-            return self._old_worked if name == self._spec.name else self._old_works()
-
         def output() -> str:
             return "\n".join(line.quotable for line in self._backend.logs(name, tail=_OUTPUT_LINES))
 
-        self._judge(statuses, old_works, output)
+        self._judge(statuses, output, is_new=is_new)
 
-    def _judge(
-        self, statuses: Sequence[int], old_works: Callable[[], bool], output: Callable[[], str]
-    ) -> None:
+    def _judge(self, statuses: Sequence[int], output: Callable[[], str], *, is_new: bool) -> None:
         self._is_judged = True
         result = verdict(statuses, has_domain=self._spec.address is not None)
-        if result == "ok":
+        if result == "ok" or (result == "warn" and not self._spec.public):
             return
         time.sleep(_LOG_DELAY_S)
         last_output = ""
@@ -249,10 +233,13 @@ class UrlCheck:
         responses = (_PROBLEMS.get(status, f"status {status}") for status in of_url)
         problem = f"{self.url} gives {', and then '.join(dict.fromkeys(responses))}"
         hint = f"{_remedy(statuses, self.url)} {self._hint}".lstrip()
-        if result in ("suspect", "broken") and old_works():
-            message = f"{self._spec.name}: {problem} {self._comparison}"
-            raise UrlCheckFailed(message, hint=hint, output_tail=last_output)
-        if result == "broken" and not self._is_restart:
+        if result == "broken":
+            # Undoing any other change wouldn't repair the app, and might widen its access.
+            if self._old and (
+                is_new or self._request_to(self._old) != self._request_to(self._spec)
+            ):
+                message = f"{self._spec.name}: {problem} in the new replicas"
+                raise UrlCheckFailed(message, hint=hint, output_tail=last_output)
             message = f"{self._spec.name} is deployed, but {problem}"
             self.error = UrlCheckFailed(message, hint=hint, output_tail=last_output)
             return
@@ -260,17 +247,6 @@ class UrlCheck:
             last_output = ""
         lines = ["The app's last output:", *last_output.splitlines()] if last_output else []
         self.warnings.append((f"{problem}. {hint} " + "\n  ".join(lines)).rstrip())
-
-    def _old_works(self) -> bool:
-        if self._old is None:
-            return False
-        # A replica that serves one call may just be restarting, which looks like sleep.
-        wait_s = _JOIN_TIMEOUT_S if self._old.port and self._old.isolation == "container" else 0.0
-        try:
-            status = self._get(self._old.name, self._request_to(self._old), wait_s=wait_s)
-        except FunkerError:
-            return False
-        return bool(self._old.address) if status == HTTPS_REDIRECT else NO_RESPONSE < status < 400
 
     def _get(self, name: str, sent: HttpRequest, *, wait_s: float) -> int:
         """Return the status from a replica, for which this waits `wait_s`. Raises `FunkerError`."""
@@ -307,7 +283,9 @@ class UrlCheck:
 
     def _url_of(self, spec: FunctionSpec) -> str:
         urls = urls_of(spec.name, spec.address, self._gateway, hosts=self._hosts, https=self._https)
-        return next(iter(urls), "")
+        # Without a gateway, the app gets its requests from the user's proxy, or as calls.
+        own_url = f"http://{spec.address.host}{spec.address.path}" if spec.address else ""
+        return next(iter(urls), own_url or "http://localhost")
 
     def _request_to(self, spec: FunctionSpec) -> HttpRequest:
         return request_for(self._url_of(spec), keeps_prefix=spec.keep_prefix)
@@ -320,11 +298,10 @@ def url_check_of(
     *,
     is_restart: bool = False,
 ) -> UrlCheck | None:
-    """Return the check of a public web app that has a URL and no health path."""
-    if spec.port is None or not spec.public or spec.health_path:
+    """Return the check of a web app. One with a health path is checked by that path instead."""
+    if spec.port is None or spec.health_path:
         return None
-    url_check = UrlCheck(backend, spec, deployed, is_restart=is_restart)
-    return url_check if url_check.url else None
+    return UrlCheck(backend, spec, deployed, is_restart=is_restart)
 
 
 def was_turned_off(spec: FunctionSpec) -> bool:

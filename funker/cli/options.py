@@ -152,8 +152,8 @@ UrlCheck = Annotated[
     bool,
     typer.Option(
         "--url-check/--no-url-check",
-        help="Request a public web app's URL from a new replica, and keep the old ones if only the "
-        "new one is broken. This is the default for apps whose deploys do so.",
+        help="Request a web app's URL from a new replica, and keep the old ones if it is broken. "
+        "This is the default, unless the app's last deploy has skipped the check.",
         show_default=False,
     ),
 ]

@@ -25,7 +25,6 @@ from funker.protocol.key_permissions import JOBS, covers
 from funker.spec import FunctionSpec
 from funker.spec.canary import as_canary, is_canary
 from funker.spec.replica_env import environment
-from funker.spec.settings_table import ReplayCheck
 from funker.spec.versions import image_identity
 
 #: Limit on the jobs that one deploy replays.
@@ -46,8 +45,10 @@ class Verdict(NamedTuple):
     reason: str = ""
 
 
-class JobsUnavailable(DeployFailed):
-    """Raised if the job service doesn't list the waiting jobs, which may be transient."""
+class Findings(NamedTuple):
+    #: A message for each reason why jobs are broken or unverified.
+    problems: tuple[str, ...] = ()
+    has_broken_jobs: bool = False
 
 
 #: Replays the jobs with these IDs, and returns their verdicts. Raises `FunkerError`.
@@ -58,57 +59,45 @@ def check_replays(
     backend: ReplayBackend,
     spec: FunctionSpec,
     before: FunctionSpec | None,
-    mode: ReplayCheck = "warn",
     *,
     obstacle: str = "",
-) -> tuple[str, ...]:
-    """Replay waiting jobs against `spec`, which replaces `before`, and return warnings.
+) -> Findings:
+    """Replay waiting jobs against `spec`, which replaces `before`.
 
-    `obstacle` is a reason why the version can't be run. In the mode `error`, raises `DeployFailed`
-    unless every replay is known to succeed.
+    `obstacle` is a reason why the version can't be run.
     """
     if before is None or _behaviour(spec) == _behaviour(before):
-        return ()
-    return _check(backend, spec, partial(_replay, backend, spec, before), mode, obstacle)
+        return Findings()
+    return _check(backend, spec, partial(_replay, backend, spec, before), obstacle)
 
 
 def check_deploy(
-    backend: RolloutBackend,
-    spec: FunctionSpec,
-    before: FunctionSpec | None,
-    mode: ReplayCheck,
-    *,
-    obstacle: str = "",
+    backend: RolloutBackend, spec: FunctionSpec, before: FunctionSpec | None, *, obstacle: str = ""
 ) -> tuple[str, ...]:
-    """Like `check_replays`, but also for a new function: a removed one may have left jobs."""
+    """Raise `DeployFailed` if the version breaks a job, and return warnings of unverified ones.
+
+    A new function is checked, too, because a removed one may have left jobs.
+    """
     if before is not None:
-        return check_replays(backend, spec, before, mode, obstacle=obstacle)
-    if spec.worker:  # it gets no jobs
+        findings = check_replays(backend, spec, before, obstacle=obstacle)
+    elif spec.worker:  # it gets no jobs
         return ()
-    if mode == "error" and not backend.has_controller():  # a first deploy may precede `funker up`
-        mode = "warn"
-    return _check(backend, spec, partial(_replay_in_canary, backend, spec), mode, obstacle)
+    else:
+        findings = _check(backend, spec, partial(_replay_in_canary, backend, spec), obstacle)
+    if findings.has_broken_jobs:
+        hint = f"{spec.name} was not changed. `--no-replay-check` deploys it all the same."
+        raise DeployFailed("\n".join(findings.problems), hint=hint)
+    return findings.problems
 
 
-def _check(
-    backend: Connector, spec: FunctionSpec, replay: _Replay, mode: ReplayCheck, obstacle: str
-) -> tuple[str, ...]:
-    if mode == "off":
-        return ()
-    failure = DeployFailed
+def _check(backend: Connector, spec: FunctionSpec, replay: _Replay, obstacle: str) -> Findings:
     try:
         waiting = _waiting_places(backend, spec.name)
     except FunkerError as error:
-        if mode == "warn" and not spec.calls.workflow:  # most functions have no workflows
-            return ()
-        failure = JobsUnavailable
-        problems = [f"the waiting jobs of {spec.name} can't be checked: {error.message}"]
-    else:
-        problems = _replay_sample(replay, spec, waiting, obstacle)
-    if problems and mode == "error":
-        hint = f"{spec.name} was not changed. `--replay-check warn` deploys it all the same."
-        raise failure("\n".join(problems), hint=hint)
-    return tuple(problems)
+        if not spec.calls.workflow:  # most functions have no workflows
+            return Findings()
+        return Findings((f"the waiting jobs of {spec.name} can't be checked: {error.message}",))
+    return _replay_sample(replay, spec, waiting, obstacle)
 
 
 def _behaviour(spec: FunctionSpec) -> object:
@@ -126,9 +115,9 @@ def _waiting_places(backend: Connector, function: str) -> WaitingPlaces:
 
 def _replay_sample(
     replay: _Replay, spec: FunctionSpec, waiting: WaitingPlaces, obstacle: str
-) -> list[str]:
+) -> Findings:
     if not (sample := waiting["places"][:MAX_PLACES]):
-        return []
+        return Findings()
     if spec.stops_first:
         obstacle = "with `--update-order stop-first`, the new version can't run beside the old one"
     elif not covers(spec.may_call, JOBS):  # the check would still have the old version's grants
@@ -148,7 +137,8 @@ def _replay_sample(
     judged = [(place, verdicts.get(place["id"], unknown)) for place in sample]
     for note in coverage(spec.name, waiting, judged):
         report_note(note)
-    return describe(spec.name, judged)
+    has_broken_jobs = any(verdict.result == "diverged" for _, verdict in judged)
+    return Findings(tuple(describe(spec.name, judged)), has_broken_jobs)
 
 
 def _replay_in_canary(

@@ -80,7 +80,7 @@ def roll_back(backend: RolloutBackend, target: Version, about: DeployInfo) -> De
         with contextlib.suppress(Overtaken):
             abort_canary(backend, deployment.name, about)
     # The deployed spec has another image if the version's runtime was renewed.
-    warnings = check_replays(backend, backend.deployed().get(spec.name, spec), before)
+    warnings = check_replays(backend, backend.deployed().get(spec.name, spec), before).problems
     return replace(deployment, warnings=(*deployment.warnings, *warnings))
 
 

@@ -30,7 +30,7 @@ from funker.backends.interfaces.fleet import Fleet
 from funker.backends.interfaces.rollouts import RolloutRecords
 from funker.backends.route_conflicts import require_free_address
 from funker.deploy.app_url import with_url
-from funker.deploy.replay_check import JobsUnavailable, check_replays
+from funker.deploy.replay_check import check_deploy
 from funker.deploy.rollback_spec import describe_kept, describe_withheld, restorable
 from funker.deploy.rollback_target import automatic_target
 from funker.names.canaries import canary_of
@@ -132,13 +132,13 @@ def _promote(backend: RolloutBackend, record: RolloutRecord, now: float) -> Roll
     try:
         require_free_address(canary.spec, backend.functions())
         # The current version has gone on starting workflows since the deploy's own check.
-        warnings = check_replays(backend, canary.spec, current, canary.replay_check)
+        warnings = check_deploy(backend, canary.spec, current) if canary.replay_check else ()
         backend.deploy(canary.spec, about=about)
     except Preempted as error:
         return _removing(record, "withdrawn", error.message)
     except FunkerError as error:
         reason = f"it can't replace the current version: {error.message}"
-        may_pass = isinstance(error, Unverified | Overtaken | JobsUnavailable)
+        may_pass = isinstance(error, Unverified | Overtaken)
         if isinstance(error, PERMANENT_ERRORS) and not may_pass:
             return record.decide("aborting", reason, now)
         if now < record.deadline:

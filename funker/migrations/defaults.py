@@ -123,9 +123,16 @@ def complete_canary(labels: Mapping[str, str]) -> dict[str, str]:
     """Return a function's labels. In those of a canary, the spec to promote is completed."""
     with contextlib.suppress(KeyError, ValueError):  # no canary, or edited by hand
         canary = json.loads(labels[CANARY_LABEL])
-        if (completed := complete_holder(canary)) != canary:
+        if (completed := _with_replay_switch(complete_holder(canary))) != canary:
             return {**labels, CANARY_LABEL: json.dumps(completed, separators=(",", ":"))}
     return dict(labels)
+
+
+def _with_replay_switch(canary: Any) -> Any:
+    """Up to release 0.4.0, a canary's replay check is `warn`, `error` or `off`."""
+    if not (isinstance(canary, dict) and isinstance(canary.get("replay_check"), str)):
+        return canary
+    return canary | {"replay_check": canary["replay_check"] != "off"}
 
 
 def complete_labels(labels: Mapping[str, str], *, isolation: str) -> dict[str, str]:

@@ -34,6 +34,8 @@ from funker.spec.settings_table import SETTINGS
 LABEL = LAST_APPLIED_LABEL
 #: Fields that apply to a single deploy, and aren't recorded.
 _UNRECORDED_FIELDS = ("source", "image", "name", "checks", "pull")
+#: Fields that no later deploy repeats. They are recorded, because a restart skips the same checks.
+_SKIPPED_CHECKS = ("url_check", "replay_check")
 #: Options that aren't recorded if their value is from their environment variable. Otherwise each
 #: deploy from another machine would change the label.
 _MACHINE_DEFAULTS = ("base", "registry")
@@ -89,6 +91,8 @@ def read(labels: Mapping[str, str], env: Mapping[str, str]) -> dict[str, Any]:
     """Return the settings of the last deploy, as far as they are known."""
     try:
         settings = dict(json.loads(labels.get(LABEL, "{}")))
+        for name in _SKIPPED_CHECKS:
+            settings.pop(name, None)
         for removed in ("hide_errors", "forward_identity"):  # stored up to release 0.4.0
             settings.pop(removed, None)
         if "env" in settings:

@@ -17,7 +17,6 @@ from funker.spec.access import Access
 from funker.spec.function import FunctionSettings, FunctionSpec
 from funker.spec.parse.values import MAX_NAME_CHARS, SpecError
 from funker.spec.policies.triggers import Triggers
-from funker.spec.settings_table import ReplayCheck
 from funker.spec.versions import NO_DEPLOY_INFO, DeployInfo
 
 #: Number of calls after which a healthy canary is promoted.
@@ -39,8 +38,8 @@ class Canary(NamedTuple):
     #: The spec that the function gets when the canary is promoted.
     spec: FunctionSpec
     about: DeployInfo
-    #: The check before its promotion.
-    replay_check: ReplayCheck = "off"
+    #: Whether the replay check precedes its promotion.
+    replay_check: bool = False
 
 
 def parse_weight(text: str) -> float:
@@ -63,7 +62,7 @@ def as_canary(
     about: DeployInfo = NO_DEPLOY_INFO,
     *,
     at: float = 0.0,
-    replay_check: ReplayCheck = "off",
+    replay_check: bool = False,
 ) -> FunctionSpec:
     """Return the spec of the canary that runs a function's next spec. Raises `SpecError`.
 
@@ -136,7 +135,7 @@ def read_canary(labels: Mapping[str, str]) -> Canary | None:
             DeployInfo(
                 **content["about"], **{name: content.get(name, "") for name in _OUTER_FIELDS}
             ),
-            content.get("replay_check", "off"),
+            bool(content.get("replay_check")),
         )
     except ValueError, KeyError, TypeError, SpecError:
         return None

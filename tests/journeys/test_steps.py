@@ -221,7 +221,7 @@ def test_a_renamed_step_stops_the_job_until_the_name_is_back(shop: LocalPlatform
     job = submit(shop, "renamed", "order")
     until_job(shop, job, awaits="approved")
     until(lambda: "1 job waits for a signal" in shop.funker.ok("ls").stdout, "the note")
-    deploy(shop, "renamed", "-e", "CHARGE=charge card")
+    deploy(shop, "renamed", "-e", "CHARGE=charge card", "--no-replay-check")
     call_jobs_api(shop, do="answer", id=job, name="approved", value=True)
     error = until_job(shop, job, state="dead")["error"]
     assert "'charge card' is new, but the job has already done 'charge'" in error

@@ -1,4 +1,4 @@
-"""The deploy of a public web app requests its URL from the new version."""
+"""The deploy of a web app requests its URL from the new version."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def requests_to(app: EchoApp, version: int) -> list[dict[str, str]]:
 def assert_refused(app: EchoApp, finished, *, has_output: bool = True) -> None:
     assert finished.code == 1, finished
     assert f"http://{app.host}" in finished.stderr
-    assert "gives status 500 in the new version, but works in the old one" in finished.stderr
+    assert "gives status 500 in the new replicas" in finished.stderr
     assert OUTPUT in finished.stderr or not has_output
     until(lambda: app.request("GET", "/").status == 200)
     assert app.echo()["version"] == "1"
@@ -99,7 +99,6 @@ def test_a_new_version_gets_one_anonymous_request_whose_redirect_is_not_followed
         ("", "400", "status 400"),
         ("200", "503", "status 503"),
         ("200", "500 200", "status 500, and then status 200"),
-        ("500", "500", "status 500"),
     ],
 )
 def test_another_error_is_a_warning_with_the_app_s_output(app, old, new, warning):
@@ -132,17 +131,36 @@ def test_a_page_that_no_visitor_can_read_is_a_warning(app, page, warning):
         assert (f"the front page of version {version}" in messages) == bool(warning)
 
 
-def test_a_sleeping_version_is_not_woken_and_does_not_stay(platform, app):
+@on_both_backends
+def test_a_sleeping_version_stays_and_is_not_woken(platform, app):
     options = ("--min", "0", "--idle", "1s")
     app.deploy("--public", *options, "-e", "FRONT_PAGE=200")
     until(lambda: not router_status(platform.backend).functions[app.name].replicas)
-    assert " gives status 500. " in app.deploy(*BROKEN, *options).stderr
+    refused = app.try_deploy(*BROKEN, *options)
     assert len(requests_to(app, 1)) == 1
+    assert_refused(app, refused)
+
+
+@on_both_backends
+def test_a_private_version_stays(platform, app):
+    app.deploy()
+    refused = app.try_deploy("-e", "VERSION=2", "-e", "FRONT_PAGE=500")
+    assert (refused.code, "status 500 in the new replicas" in refused.stderr) == (1, True), refused
+    assert [version.number for version in platform.backend.versions(app.name)] == [1]
+    assert "FRONT_PAGE" not in platform.backend.deployed()[app.name].env
+
+
+def test_a_broken_first_deploy_stays_and_can_be_closed_but_each_deploy_fails(platform, app):
+    for options in (BROKEN, BROKEN[1:]):
+        failed = app.try_deploy(*options)
+        assert (failed.code, "is deployed, but" in failed.stderr) == (1, True), failed
+        assert platform.backend.deployed()[app.name].public == ("--public" in options)
 
 
 def test_the_option_turns_the_check_off_and_a_rollback_makes_none(platform, app):
     app.deploy("--public")
     assert "status 500" not in app.deploy(*BROKEN, "--no-url-check").stderr
+    assert app.try_deploy("--keep", "-e", "VERSION=4").code == 1
     app.deploy("--public", "-e", "VERSION=3")
     platform.funker.ok("rollback", app.name)
     assert requests_to(app, 2) == []
@@ -216,7 +234,7 @@ def test_quoted_output_has_no_secret_and_the_log_is_whole(platform, app):
     assert "login failed for pg://me:zq7wrong@db/x" in log.stdout + log.stderr
 
 
-REFUSED_RESTART = "gives status 500 in the new replicas, but works in the old ones"
+REFUSED_RESTART = "gives status 500 in the new replicas"
 
 
 @on_backends(
@@ -237,7 +255,7 @@ def test_a_secret_that_breaks_the_url_is_refused(app, options):
     assert "zq7" not in refused.stderr
     until(lambda: app.request("GET", "/").status == 200)
     forced = set_secret(app, "wrong", "--force")
-    assert (forced.code, " gives status 500. " in forced.stderr) == (0, True), forced
+    assert (forced.code, " gives status 500" in forced.stderr) == (0, True), forced
 
 
 @on_both_backends

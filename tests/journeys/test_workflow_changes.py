@@ -114,7 +114,7 @@ def test_a_new_step_breaks_waiting_jobs_unless_it_is_behind_a_patch(platform):
     succeeds_quietly(deploy(platform, name, OLD))
     orders = [waiting_order(platform, name) for _ in range(2)]
 
-    refused = deploy(platform, name, ADDED, "--replay-check", "error")
+    refused = deploy(platform, name, ADDED)
     assert refused.code != 0
     assert f"breaks 2 jobs of {name} that wait for 'approved'" in refused.stderr, refused
     assert "the step 'fraud' is new" in refused.stderr
@@ -122,7 +122,7 @@ def test_a_new_step_breaks_waiting_jobs_unless_it_is_behind_a_patch(platform):
     assert any(order in refused.stderr for order in orders)
     assert len(platform.funker.ok("versions", name, "--json").json) == 1
 
-    succeeds_quietly(deploy(platform, name, PATCHED, "--replay-check", "error"))
+    succeeds_quietly(deploy(platform, name, PATCHED))
     orders.append(waiting_order(platform, name))
     for order in orders:
         approve(platform, order)
@@ -149,7 +149,7 @@ def test_patches_apply_to_the_jobs_that_have_not_passed_them(
     succeeds_quietly(deploy(local_platform, name, "charge wait:approved ship", **options))
     old = waiting_order(local_platform, name)
     plan = "patched:first charge wait:approved patched:last ship"
-    succeeds_quietly(deploy(local_platform, name, plan, "--replay-check", "error", **options))
+    succeeds_quietly(deploy(local_platform, name, plan, **options))
     new = waiting_order(local_platform, name)
     for order in (old, new):
         approve(local_platform, order)
@@ -157,7 +157,7 @@ def test_patches_apply_to_the_jobs_that_have_not_passed_them(
     assert result(local_platform, new) == "first charge last ship"
 
 
-#: Each change, and the start of the reason in its warning. None if the job survives.
+#: Each change, and the start of the reason in its error. None if the job survives.
 CHANGES = {
     "added": (ADDED, "the step 'fraud' is new, but the job has already begun 'approved'"),
     "renamed": (
@@ -177,16 +177,17 @@ CHANGES = {
 
 
 @pytest.mark.parametrize("language", LANGUAGES)
-def test_a_deploy_warns_exactly_if_the_waiting_job_would_fail(local_platform, language):
+def test_a_deploy_is_refused_exactly_if_the_waiting_job_would_fail(local_platform, language):
     name = f"table-{language}"
     succeeds_quietly(deploy(local_platform, name, OLD))
     orders = {change: waiting_order(local_platform, name) for change in CHANGES}
     for change, (plan, reason) in CHANGES.items():
         deployed = deploy(local_platform, name, plan)
-        assert deployed.code == 0
+        assert deployed.code == (1 if reason else 0)
         assert "replaying waiting jobs: 1 of 1 places" in deployed.stderr
         if reason:
             assert re.search(f"this version breaks .*: {reason}", deployed.stderr), deployed
+            succeeds_quietly(deploy(local_platform, name, plan, "--no-replay-check"))
         else:
             succeeds_quietly(deployed)
         approve(local_platform, orders[change])
@@ -218,7 +219,7 @@ def test_batches_of_children_and_unnamed_sleeps_are_checked(local_platform, lang
     job = call_jobs_api(local_platform, do="submit", function=name, value={})["id"]
     until_job(local_platform, job, state="waiting", attempt=2)
     for changed, reason in FRAGILE_PLANS[plan].items():
-        checked = deploy(local_platform, name, changed, "--dry-run", "--replay-check", "error")
+        checked = deploy(local_platform, name, changed, "--dry-run")
         if reason:
             assert re.search(f"this version breaks .*{reason}", checked.stderr), checked
         else:
@@ -273,7 +274,6 @@ def test_the_replay_check_runs_no_step_and_sends_nothing(local_platform, languag
         (f"run:1/0 {OLD}", (), "the handler has failed: ZeroDivisionError"),
         (f"run:time.sleep(99) {OLD}", ("--timeout", "1s"), "didn't reach the place in time"),
         (f"run:os._exit(1) {OLD}", (), "the handler's process has exited"),
-        ("reserve charge", (), "the handler returns instead of waiting for 'approved'"),
         (PATCHED, ("--update-order", "stop-first"), "can't run beside the old one"),
         (PATCHED, ("--may-call", "other"), "`--may-call` doesn't include funker.jobs"),
         (
@@ -284,10 +284,15 @@ def test_the_replay_check_runs_no_step_and_sends_nothing(local_platform, languag
         (PATCHED, ("--command", "cat", "--isolation", "process"), "only Python and JavaScript"),
     ],
 )
-def test_the_strict_replay_check_refuses_what_it_cannot_verify(waiting, plan, options, reason):
-    refused = deploy(waiting, "waiting-py", plan, "--replay-check", "error", *options)
-    assert refused.code != 0
-    assert reason in refused.stderr, refused
+def test_the_replay_check_names_what_it_cannot_verify(waiting, plan, options, reason):
+    checked = deploy(waiting, "waiting-py", plan, "--dry-run", *options)
+    assert re.search(f"warning: .*is unverified for .*{re.escape(reason)}", checked.stderr), checked
+
+
+def test_a_handler_that_returns_instead_of_waiting_is_refused(waiting):
+    refused = deploy(waiting, "waiting-py", "reserve charge")
+    reason = "the handler returns instead of waiting for 'approved'"
+    assert (refused.code, reason in refused.stderr) == (1, True), refused
     assert len(waiting.funker.ok("versions", "waiting-py", "--json").json) == 1
 
 
@@ -305,7 +310,7 @@ def test_the_replay_check_has_secrets_and_precedes_the_release_command(platform)
     waiting_order(platform, name)
     platform.funker.ok("secret", "create", "token", "-", stdin=b"x")
     read = "run:open(os.getenv('TOKEN_FILE','/run/secrets/token')).read()"
-    options = ("--secret", "token", "--release-command", "false", "--replay-check", "error")
+    options = ("--secret", "token", "--release-command", "false")
     refused = deploy(platform, name, f"{read} {ADDED}", *options)
     assert "the step 'fraud' is new" in refused.stderr, refused
     assert "release command" not in refused.stderr
@@ -318,22 +323,24 @@ def test_each_kind_of_deploy_and_a_rollback_run_the_replay_check(local_platform)
     succeeds_quietly(deploy(local_platform, name, OLD))
     waiting_order(local_platform, name)
     for options in (("--canary", "10%"), ("--check", "order=1"), ("--dry-run",)):
-        refused = deploy(local_platform, name, ADDED, "--replay-check", "error", *options)
+        refused = deploy(local_platform, name, ADDED, *options)
         assert refused.code not in (0, 3)
         assert "this version breaks 1 job" in refused.stderr, refused
-    project = {"functions": {name: {"source": name, "replay_check": "error"}}}
+    project = {"functions": {name: {"source": name}}}
     (file := local_platform.sources / "funker.yaml").write_text(json.dumps(project))
     refused = funker("deploy", "-f", file, name)
     file.unlink()
     assert refused.code != 0
     assert "this version breaks 1 job" in refused.stderr, refused
 
-    unchecked = succeeds_quietly(deploy(local_platform, name, ADDED, "--replay-check", "off"))
+    unchecked = succeeds_quietly(deploy(local_platform, name, ADDED, "--no-replay-check"))
     assert "replaying" not in unchecked.stderr
     new_order = waiting_order(local_platform, name)
     renamed = deploy(local_platform, name, ADDED.replace("fraud", "risk"))
     assert "2 of 2 places" in renamed.stderr
-    assert new_order in renamed.stderr
+    assert (renamed.code, new_order in renamed.stderr) == (1, True), renamed
+    deploy(local_platform, name, ADDED.replace("fraud", "risk"), "--no-replay-check")
+    assert deploy(local_platform, name, ADDED.replace("fraud", "score"), "--keep").code == 1
     assert "this version breaks 1 job" in funker.ok("rollback", name).stderr
 
 
@@ -346,7 +353,7 @@ def wait_until_exists(path):
 def canary(platform, name, plan):
     """Start a canary with almost all calls, and yield the command that watches it."""
     source = write(platform, name, plan)
-    options = ("--keep", "--canary", "99.99%", "--replay-check", "error")
+    options = ("--keep", "--canary", "99.99%")
     with platform.funker.started("deploy", source, *options) as watch:
         try:
             assert any(b"new version 0 calls" in line for line in watch.stderr)
@@ -394,22 +401,19 @@ def test_a_patched_job_stops_in_older_code_until_it_is_retried(local_platform, l
 
     assert "has taken the new path of the patch 'fraud'" in funker.ok("rollback", name).stderr
     hotfix = f"{OLD} run:Promise.resolve()" if language == "mjs" else f"{OLD} run:0"
-    options = ("--replay-check", "error")
-    refused = deploy(local_platform, name, hotfix, *options, isolation=isolation)
+    refused = deploy(local_platform, name, hotfix, isolation=isolation)
     assert (refused.code != 0, "has taken the new path" in refused.stderr) == (True, True), refused
-    assert deploy(local_platform, name, hotfix, isolation=isolation).code == 0
+    assert deploy(local_platform, name, hotfix, "--no-replay-check", isolation=isolation).code == 0
     approve(local_platform, stopped)
     assert "`funker jobs retry" in until_job(local_platform, stopped, state="dead")["error"]
     funker.ok("jobs", "retry", stopped)
     assert result(local_platform, stopped) == "reserve charge ship"
 
     # A successor of the patched version may remove the call, and keep its new path.
-    succeeds_quietly(deploy(local_platform, name, PATCHED, *options, isolation=isolation))
-    refused = deploy(local_platform, name, f"{hotfix} again", *options, isolation=isolation)
+    succeeds_quietly(deploy(local_platform, name, PATCHED, isolation=isolation))
+    refused = deploy(local_platform, name, f"{hotfix} again", isolation=isolation)
     assert (refused.code != 0, "departs from the steps" in refused.stderr) == (True, True), refused
-    # No replay can tell that from a revert, so the strict check refuses it.
-    refused = deploy(local_platform, name, ADDED, *options, isolation=isolation)
-    assert (refused.code, "is unverified for 1 job" in refused.stderr) == (1, True), refused
+    # No replay can tell that from a revert, so the job is unverified.
     retired = deploy(local_platform, name, ADDED, isolation=isolation)
     assert (retired.code, "steps agree so far" in retired.stderr) == (0, True), retired
     approve(local_platform, kept)
@@ -423,7 +427,7 @@ def test_the_replay_check_samples_a_running_job_and_counts_the_others(local_plat
     running, *_ = (waiting_order(local_platform, name) for _ in range(3))
     approve(local_platform, running)
     until(lambda: len(call_jobs_api(local_platform, do="steps", id=running)) == 3)
-    refused = deploy(local_platform, name, "charge wait:approved box", "--replay-check", "error")
+    refused = deploy(local_platform, name, "charge wait:approved box")
     gate.touch()
     assert refused.code != 0
     assert f"breaks 1 job of {name} that runs ({running}): the step 'box' is new" in refused.stderr
@@ -459,30 +463,29 @@ def test_a_patch_stays_while_a_job_needs_its_old_path(local_platform, language):
     name = f"needed-{language}"
     ask = "funker.patched('v2')" if language == "py" else 'Promise.resolve(patched("v2"))'
     plan = "charge wait:approved wait:paid"
-    strict = ("--replay-check", "error")
     succeeds_quietly(deploy(local_platform, name, plan))
     order = waiting_order(local_platform, name)
-    succeeds_quietly(deploy(local_platform, name, f"run:{ask} {plan}", *strict))
+    succeeds_quietly(deploy(local_platform, name, f"run:{ask} {plan}"))
     for has_recorded_answer in (False, True):
         if has_recorded_answer:
             approve(local_platform, order)
             until_job(local_platform, order, awaits="paid")
-        refused = deploy(local_platform, name, f"{plan} ship", *strict)
+        refused = deploy(local_platform, name, f"{plan} ship")
         assert refused.code == 1, refused
         assert "needs the old path of the patch 'v2'" in refused.stderr, refused
-    succeeds_quietly(deploy(local_platform, name, plan, *strict))  # the job's own code
+    succeeds_quietly(deploy(local_platform, name, plan))  # the job's own code
 
 
 @on_both_backends
 def test_a_deploy_after_a_removal_is_checked(platform):
-    name, strict = "removed-py", ("--replay-check", "error")
+    name = "removed-py"
     succeeds_quietly(deploy(platform, name, OLD))
     order = waiting_order(platform, name)
     platform.funker.ok("rm", "-y", name)
-    refused = deploy(platform, name, ADDED, *strict)
+    refused = deploy(platform, name, ADDED)
     assert (refused.code, "the step 'fraud' is new" in refused.stderr) == (1, True), refused
     assert name not in platform.funker.ok("ls", "-q").stdout
-    succeeds_quietly(deploy(platform, name, PATCHED, *strict))
+    succeeds_quietly(deploy(platform, name, PATCHED))
     approve(platform, order)
     assert result(platform, order) == "reserve charge ship"
 
@@ -490,7 +493,7 @@ def test_a_deploy_after_a_removal_is_checked(platform):
 def test_a_canary_that_breaks_jobs_from_its_own_time_is_not_promoted(local_platform):
     name = "promotion-py"
     succeeds_quietly(deploy(local_platform, name, OLD))
-    options = ("--keep", "--canary", "70%", "--replay-check", "error")
+    options = ("--keep", "--canary", "70%")
     with local_platform.funker.started(
         "deploy", write(local_platform, name, ADDED), *options
     ) as watch:

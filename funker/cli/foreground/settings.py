@@ -39,7 +39,7 @@ def as_temporary(
     config = config.changed(
         watch=0,
         checks=(),
-        replay_check="off",
+        replay_check=False,
         url_check=False,
         labels=config.labels | {TEMPORARY_LABEL: owner},
     )

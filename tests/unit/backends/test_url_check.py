@@ -35,6 +35,9 @@ class Gateway:
     def gateway(self):
         return "127.0.0.1:8080"
 
+    def has_controller(self):
+        return True
+
     def https(self):
         return 0
 
@@ -64,8 +67,7 @@ def _without_delays(monkeypatch):
     [
         ([200], "ok"),
         ([399], "ok"),
-        *(([status, status], "broken") for status in (3, 400)),
-        ([500, 500], "suspect"),
+        *(([status, status], "broken") for status in (3, 400, 500)),
         ([500, 0], "warn"),
         ([400, 500], "warn"),
         ([500, 200], "warn"),
@@ -154,51 +156,45 @@ def test_a_500_whose_body_breaks_off_can_still_fail_the_deploy():
     assert url_statuses.effective_status(request, 500, "", is_truncated=True) == 500
 
 
-@pytest.mark.parametrize("old", [500, 404, ASLEEP, TIMEOUT, NO_ROUTER])
-def test_a_version_replaces_one_that_is_not_known_to_work(old):
-    check = UrlCheck(Gateway(old), APP, [APP])
-    check.judge_preflight(lambda: [500, 500], lambda: "Traceback\nKeyError")
-    (warning,) = check.warnings
-    assert warning.startswith("http://app.localhost:8080 gives status 500. ")
-    assert warning.endswith("The app's last output:\n  Traceback\n  KeyError")
-    assert check.error is None
+@pytest.mark.parametrize("is_public", [True, False])
+@pytest.mark.parametrize(
+    ("old", "is_new", "is_refused"),
+    [
+        (APP, True, True),
+        (APP.changed(replicas=0), True, True),
+        (APP.changed(http_host="old.test"), False, True),
+        (APP, False, False),
+        (None, True, False),
+    ],
+)
+def test_a_broken_version_is_refused_if_there_is_one_to_return_to(
+    old, is_new, is_refused, is_public
+):
+    check = UrlCheck(Gateway(500, 500), APP.changed(public=is_public), [old] if old else [])
+    if is_refused:
+        with pytest.raises(UrlCheckFailed, match="gives status 500 in the new replicas") as failure:
+            check.judge_replicas("app", is_new=is_new)
+        assert failure.value.output_tail == "output of app"
+    else:
+        check.judge_replicas("app", is_new=is_new)
+        assert check.error.message.startswith("app is deployed, but ")
 
 
-def test_an_old_version_between_two_containers_is_awaited():
-    app = APP.changed(isolation="container")
-    check = UrlCheck(Gateway(ASLEEP, 200, 500, 500), app, [app])
-    check.prepare()
-    with pytest.raises(UrlCheckFailed, match="works in the old one"):
-        check.judge_replicas("app")
-
-
-def test_the_old_version_is_asked_for_its_own_url_and_only_after_two_500s():
-    backend = Gateway(302)
-    check = UrlCheck(backend, APP, [APP.changed(http_host="old.test")])
-    check.prepare()
+def test_a_judged_preflight_needs_no_request_through_the_router():
+    backend = Gateway()
+    check = UrlCheck(backend, APP, [APP])
     check.judge_preflight(lambda: [200], str)
     check.judge_replicas("app")
     assert (backend.calls, check.warnings) == ([], [])
-    with pytest.raises(UrlCheckFailed, match="gives status 500 in the new version"):
+    with pytest.raises(UrlCheckFailed, match="gives status 500 in the new replicas"):
         check.judge_preflight(lambda: [500, 500], str)
-    (call,) = backend.calls
-    assert (call.probe, dict(call.http["headers"])["host"]) == (True, "old.test:8080")
 
 
-@pytest.mark.parametrize(
-    ("new", "old"),
-    [
-        ({"update_order": "stop-first"}, {}),
-        ({}, {"update_order": "stop-first"}),
-        ({"isolation": "container"}, {}),
-    ],
-)
-def test_without_a_preflight_the_old_version_is_asked_beforehand(new, old):
-    check = UrlCheck(Gateway(200, ASLEEP, 500, 500), APP.changed(**new), [APP.changed(**old)])
-    check.prepare()
-    with pytest.raises(UrlCheckFailed) as failure:
-        check.judge_replicas("app")
-    assert failure.value.output_tail == "output of app"
+@pytest.mark.parametrize("status", [401, 403, 404])
+def test_a_private_app_may_refuse_the_anonymous_request(status):
+    check = UrlCheck(Gateway(status), APP.changed(public=False), [APP])
+    check.judge_replicas("app")
+    assert (check.error, check.warnings) == (None, [])
 
 
 @pytest.mark.parametrize(
@@ -209,7 +205,6 @@ def test_without_a_preflight_the_old_version_is_asked_beforehand(new, old):
         ([400, 404], "gives status 400. "),
         ([500, 200], "gives status 500, and then status 200. "),
         ([TIMEOUT], "gives no response. "),
-        ([500, 500], "gives status 500. "),
         ([NO_ROUTER], "can't be checked: no router"),
     ],
 )
@@ -227,14 +222,14 @@ def test_the_replicas_are_asked_if_the_preflight_has_made_no_check(outcomes, war
     [
         ({}, True, "127.0.0.1:8080", True),
         ({}, False, "127.0.0.1:8080", False),
-        ({}, True, "", False),
-        ({"public": False}, True, "127.0.0.1:8080", False),
-        ({"public": False, "public_paths": ("/hook",)}, True, "127.0.0.1:8080", False),
+        ({}, True, "", True),
+        ({"public": False}, True, "127.0.0.1:8080", True),
+        ({"public": False, "public_paths": ("/hook",)}, True, "127.0.0.1:8080", True),
         ({"health_path": "/healthz"}, True, "127.0.0.1:8080", False),
         ({"port": None}, True, "127.0.0.1:8080", False),
     ],
 )
-def test_only_a_public_app_without_a_health_path_is_checked(settings, option, gateway, is_checked):
+def test_each_web_app_without_a_health_path_is_checked(settings, option, gateway, is_checked):
     checks = []
 
     class Backend(FakeBackend):

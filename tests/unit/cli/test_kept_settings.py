@@ -36,9 +36,10 @@ from tests.unit.spec.test_settings_table import CASES, FILE, SWARM
 
 NETWORK_NAMES = {identity: name for name, identity in SWARM.networks.items()}
 
-#: `--pull` is an action of one deploy, like `--update`.
+#: These apply to one deploy, like `--update`.
+FOR_ONE_DEPLOY = ("--pull", "--workflow --no-replay-check", "--workflow --no-url-check")
 every_setting = pytest.mark.parametrize(
-    "options", [case["options"] for case in CASES if case["options"] not in ("", "--pull")]
+    "options", [case["options"] for case in CASES if case["options"] not in ("", *FOR_ONE_DEPLOY)]
 )
 
 
@@ -100,6 +101,18 @@ def test_keep_deploys_the_same_function(shop: Function, options: str) -> None:
     first = (shop.spec, shop.build)
     assert "loses" not in shop.deploy("--keep")
     assert (shop.spec, shop.build) == first
+
+
+@pytest.mark.parametrize("option", ["--no-replay-check", "--no-url-check"])
+def test_keep_does_not_skip_a_check_again(shop: Function, option: str) -> None:
+    shop.deploy(option)
+    assert "loses" not in shop.deploy("--keep")
+    assert "_check" not in shop.spec.labels.get("io.funker.said", "")
+
+
+def test_a_value_after_the_replay_check_names_no_function(shop: Function, run_cli: RunCli) -> None:
+    code, _, err = run_cli("deploy", *shop.origin, "--replay-check", "error")
+    assert (code, "takes no value" in err) == (2, True)
 
 
 @every_setting

@@ -46,31 +46,27 @@ class FakeBackend:
 
 
 @pytest.mark.parametrize(
-    ("spec", "before", "mode", "queries"),
+    ("spec", "before", "queries"),
     [
-        (NEW, OLD, "error", 1),
-        (OLD.changed(env={"A": "1"}), OLD, "warn", 1),
-        (OLD.changed(secrets=["db"]), OLD, "warn", 1),
-        (OLD.changed(may_call=["add"]), OLD, "warn", 1),
-        (NEW, OLD, "off", 0),
-        (NEW, None, "error", 0),
-        (OLD.changed(replicas=3), OLD, "error", 0),
+        (NEW, OLD, 1),
+        (OLD.changed(env={"A": "1"}), OLD, 1),
+        (OLD.changed(secrets=["db"]), OLD, 1),
+        (OLD.changed(may_call=["add"]), OLD, 1),
+        (NEW, None, 1),
+        (OLD.changed(replicas=3), OLD, 0),
     ],
 )
-def test_without_waiting_jobs_a_deploy_makes_at_most_one_query(spec, before, mode, queries):
+def test_without_waiting_jobs_a_deploy_makes_at_most_one_query(spec, before, queries):
     backend = FakeBackend(0)
-    assert replay_check.check_replays(backend, spec, before, mode) == ()
+    assert replay_check.check_deploy(backend, spec, before) == ()
     assert (backend.queries, backend.replayed) == (queries, [])
 
 
-def test_without_a_job_service_only_the_strict_check_fails():
-    assert replay_check.check_replays(FakeBackend(None), NEW, OLD) == ()
-    (warning,) = replay_check.check_replays(
-        FakeBackend(None), NEW.changed(calls={"workflow": True}), OLD
-    )
+def test_without_a_job_service_a_workflow_gets_a_warning():
+    assert replay_check.check_deploy(FakeBackend(None), NEW, OLD) == ()
+    workflow = NEW.changed(calls={"workflow": True})
+    (warning,) = replay_check.check_deploy(FakeBackend(None), workflow, OLD)
     assert "can't be checked: there is no controller" in warning
-    with pytest.raises(DeployFailed, match="can't be checked"):
-        replay_check.check_replays(FakeBackend(None), NEW, OLD, "error")
 
 
 @pytest.mark.parametrize(
@@ -82,12 +78,10 @@ def test_without_a_job_service_only_the_strict_check_fails():
 )
 def test_a_sample_without_verdicts_is_unverified(output, reason):
     backend = FakeBackend(replay_check.MAX_PLACES + 5, output)
-    (warning,) = replay_check.check_replays(backend, NEW, OLD)
+    (warning,) = replay_check.check_deploy(backend, NEW, OLD)
     assert len(backend.replayed) == replay_check.MAX_PLACES
     assert "is unverified for 20 jobs of order that wait for 'ok' (such as job0)" in warning
     assert reason in warning
-    with pytest.raises(DeployFailed, match=reason):
-        replay_check.check_replays(backend, NEW, OLD, "error")
 
 
 def verdicts(*results):
@@ -97,9 +91,9 @@ def verdicts(*results):
     return "\n".join(["a warning of Python", *map(json.dumps, lines)])
 
 
-def test_jobs_that_are_compatible_or_have_resumed_pass_the_strict_check():
+def test_jobs_that_are_compatible_or_have_resumed_pass():
     backend = FakeBackend(2, verdicts("compatible", "resumed"))
-    assert replay_check.check_replays(backend, NEW, OLD, "error") == ()
+    assert replay_check.check_deploy(backend, NEW, OLD) == ()
 
 
 PASSED = json.dumps({"id": "job0", "result": "compatible", "reason": "", "is_new_code": True})
@@ -114,14 +108,14 @@ def test_a_version_that_cannot_replay_is_replaced_with_a_note(old_output):
 
     notes = []
     with progress_handler(lambda _: None, note=notes.append):
-        assert replay_check.check_replays(TwoVersions(1), NEW, OLD, "error") == ()
+        assert replay_check.check_deploy(TwoVersions(1), NEW, OLD) == ()
     assert ("couldn't replay 1 of 1 sampled jobs" in "".join(notes)) == (old_output != PASSED)
 
 
 def test_each_distinct_problem_is_named_with_its_jobs():
     backend = FakeBackend(4, verdicts("compatible", "diverged", "unknown", "diverged"))
     with pytest.raises(DeployFailed) as raised:
-        replay_check.check_replays(backend, NEW, OLD, "error")
+        replay_check.check_deploy(backend, NEW, OLD)
     broken, unverified = raised.value.message.split("\n")
     assert broken.startswith(
         "this version breaks 2 jobs of order that wait for 'ok' (such as job1): why. Put"
@@ -149,7 +143,7 @@ def test_jobs_that_wait_for_nothing_are_described_without_a_name():
 )
 def test_a_version_that_cannot_run_beside_the_old_one_is_not_replayed(fields, obstacle, reason):
     backend = FakeBackend(1)
-    (warning,) = replay_check.check_replays(backend, NEW.changed(**fields), OLD, obstacle=obstacle)
+    (warning,) = replay_check.check_deploy(backend, NEW.changed(**fields), OLD, obstacle=obstacle)
     assert (backend.replayed, reason in warning) == ([], True)
 
 
@@ -157,7 +151,7 @@ def test_a_version_that_cannot_run_beside_the_old_one_is_not_replayed(fields, ob
 def test_the_progress_message_says_how_much_is_sampled(is_complete, of):
     messages = []
     with progress_handler(messages.append):
-        replay_check.check_replays(FakeBackend(25, is_complete=is_complete), NEW, OLD)
+        replay_check.check_deploy(FakeBackend(25, is_complete=is_complete), NEW, OLD)
     assert messages == [
         f"replaying waiting jobs: {of} 25 places ({of} 25 jobs)",
         (

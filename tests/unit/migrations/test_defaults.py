@@ -60,6 +60,14 @@ def test_the_spec_that_a_canary_would_promote_is_completed():
     assert defaults.complete_spec(completed) == completed
 
 
+@pytest.mark.parametrize(("mode", "is_checked"), [("warn", True), ("error", True), ("off", False)])
+def test_a_canary_s_replay_check_becomes_a_switch(mode, is_checked):
+    label = json.dumps({"share": 0.1, "spec": SPARSE, "about": {}, "replay_check": mode})
+    labels = defaults.complete_canary({canary.LABEL: label})
+    assert canary.read_canary(labels).replay_check is is_checked
+    assert defaults.complete_canary(labels) == labels
+
+
 @pytest.mark.parametrize("holder", [None, [], {}, {"spec": None}, {"spec": {"calls": 7}}])
 def test_what_no_release_can_read_stays_as_it_is(holder):
     assert defaults.complete_holder(holder) == holder

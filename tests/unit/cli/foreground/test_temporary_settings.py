@@ -117,7 +117,7 @@ def test_settings_are_kept_or_turned_off_as_decided(options, monkeypatch):
     for field in fields_with(Decision.KEEP):
         if field.partition(".")[0] in desired.settings:
             assert attrgetter(field)(config) == attrgetter(field)(desired.config)
-    assert {getattr(config, field) for field in fields_with(Decision.OFF)} == {0, "off"}
+    assert {getattr(config, field) for field in fields_with(Decision.OFF)} == {0}
 
 
 @pytest.mark.parametrize("flags", [(), ("networks", "labels")])

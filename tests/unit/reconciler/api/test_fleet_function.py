@@ -121,6 +121,9 @@ class FakeBackend:
     def gateways(self) -> list[str]:
         return []
 
+    def gateway(self) -> str:
+        return ""
+
     def https(self) -> int:
         return 0
 
