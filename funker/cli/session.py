@@ -335,8 +335,14 @@ def renew_runtime(session: Session, name: str, *, registry: str | None) -> Deplo
         require_current(session.backend().find(name).name, session.environ)
         return None
     from funker.backends.swarm import runtime_upgrade
+    from funker.deploy.database_guard import require_saved
 
-    return runtime_upgrade.upgrade_runtime(session.engine(), name, registry=registry)
+    def precondition() -> None:
+        require_saved(session.backend(), session.backend().find(name).spec, "a rebuild")
+
+    return runtime_upgrade.upgrade_runtime(
+        session.engine(), name, registry=registry, precondition=precondition
+    )
 
 
 def _is_local_controller_running(environ: Mapping[str, str]) -> bool:

@@ -583,8 +583,12 @@ class Health(Message, kind="HEALTH"):
 class Databases(Message, kind="DATABASES"):
     """The databases that will be deleted with a replica. Not acknowledged."""
 
-    #: Relative to the app's directory.
+    #: Absolute, or relative to the app's directory.
     paths: Strings = ()
+    #: The app's directory in its container. Empty for /app.
+    directory: str = ""
+    #: The app's directory on the machine, if the replica has no container.
+    host_directory: str = ""
 
 
 class Evict(Message, kind="EVICT"):

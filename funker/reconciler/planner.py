@@ -211,6 +211,7 @@ class Planner:
         if not status:
             return commands
         self._key_grace_period.on_status(router.functions, now)
+        self.awake.on_status(router.functions)
         functions = self._listing.functions
         active_functions = [name for name in self._active if name in functions]
         commands += self.rollouts.plan(active_functions, functions, router, now, unix)

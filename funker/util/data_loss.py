@@ -9,7 +9,7 @@ VOLUME_HINT = (
     "the variable FUNKER_VOLUME_DATA"
 )
 COMMAND_ENDS = "with the command's files"
-_REPLICA_ENDS = "when a deployed replica sleeps, is replaced or is removed"
+_REPLICA_ENDS = "with the replica"
 
 
 def loss_warning(databases: Sequence[str], *, when: str = _REPLICA_ENDS) -> str:

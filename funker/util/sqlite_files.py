@@ -13,7 +13,9 @@ HEADER = b"SQLite format 3\0"
 #: SQLite keeps files with these endings beside a database.
 JOURNAL_SUFFIXES = ("-journal", "-wal", "-shm")
 #: Large directories in which apps keep no data.
-SKIPPED_DIRECTORIES = frozenset({"node_modules", "site-packages", "__pycache__", ".git"})
+SKIPPED_DIRECTORIES = frozenset(
+    {"node_modules", "site-packages", "__pycache__", ".git", ".cache", "dpkg"}
+)
 #: The number of directory entries after which a search ends. It takes about 20 ms.
 MAX_ENTRIES = 5000
 

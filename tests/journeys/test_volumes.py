@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import secrets
 import shutil
+import sqlite3
 import subprocess
 
 import pytest
@@ -140,7 +142,7 @@ def test_a_bind_mount_and_a_volume_with_files_keep_their_owners(platform, name, 
 
 
 @on_backends(["dockerfile"], [local(None), swarm("RUN chmod 777 .", id="dockerfile")])
-def test_each_command_warns_before_a_database_in_the_app_s_directory_is_deleted(
+def test_urgent_and_one_off_commands_warn_of_a_database_that_they_delete(
     platform, name, dockerfile
 ):
     funker = platform.funker
@@ -148,13 +150,54 @@ def test_each_command_warns_before_a_database_in_the_app_s_directory_is_deleted(
     released = funker.ok(*deploy, "--release-command=python3 app.py add").stderr
     assert f"notes.db {WARNING} with the command's files" in released
     assert f"notes.db {WARNING}" in funker.ok("exec", name, "--", "python3", "app.py", "add").stderr
+    funker.ok(*deploy, "-eVERSION=2")
+    warning = f"the database {'/code' if dockerfile else '/app'}/notes.db {WARNING}"
 
-    for command in ([*deploy, "-eVERSION=2"], ["rollback", name], ["rm", "-y", name]):
+    for command in (["rollback", name], ["rm", "-y", name]):
         until(lambda: WARNING not in funker.ok("ls").stderr)
         assert add() == "1"
-        until(lambda: f"{name}: the database notes.db {WARNING}" in funker.ok("ls").stderr)
+        until(lambda: f"{name}: {warning}" in funker.ok("ls").stderr)
         assert WARNING in "".join(line.text for line in platform.backend.logs(name))
-        assert f"the database notes.db {WARNING}" in funker.ok(*command).stderr
+        assert warning in funker.ok(*command).stderr
+
+
+@on_backends(
+    ["database", "dockerfile"],
+    [
+        local("notes.db", None, id="in-app"),
+        swarm("/srv/notes.db", "RUN chmod 777 /srv", id="elsewhere"),
+    ],
+)
+def test_no_command_deletes_a_database_until_it_is_disposable(
+    platform, name, database, dockerfile, tmp_path
+):
+    funker, path = platform.funker, os.path.join("/app", database)  # noqa: PTH118
+    deploy, add = notes_app(platform, name, database, dockerfile)
+    deploy.append("--min=0")
+    funker.ok(*deploy)
+    assert add() == "1"
+    until(lambda: WARNING in funker.ok("ls").stderr)
+
+    deploy.append("--idle=1s")
+    funker.ok(*deploy)  # it replaces no replica
+    until(lambda: f"its database {path} is on no volume" in funker.ok("inspect", name).stdout)
+    changed = [*deploy, "-eVERSION=2"]
+    stops = (["restart", name], ["sleep", name], ["scale", f"{name}=0"])
+    for command in (changed, [*changed, "--dry-run"], *stops):
+        refused = funker(*command)
+        assert (refused.code, f"would delete {path}" in refused.stderr) == (1, True), refused
+    assert add() == "2"
+
+    rescue = next(part for part in refused.stderr.split("`") if "notes.db*" in part)
+    subprocess.run(["sh", "-c", rescue], cwd=tmp_path, check=True)
+    with contextlib.closing(sqlite3.connect(tmp_path / "notes.db")) as rescued:
+        assert rescued.execute("select count(*) from notes").fetchone() == (2,)
+
+    consent = f"--label funker.disposable={path}"
+    assert consent in refused.stderr
+    funker.ok(*changed, *consent.split())
+    add()
+    until(lambda: not platform.backend.find(name).wanted)
 
 
 @pytest.mark.parametrize(

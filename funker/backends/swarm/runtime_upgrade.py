@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import replace
 
 from funker.backends import deployment
@@ -30,11 +31,18 @@ from funker.spec import FunctionSpec
 from funker.spec.versions import DeployInfo, version_from_labels
 
 
-def upgrade_runtime(engine: Engine, name: str, *, registry: str | None) -> Deployment | None:
+def upgrade_runtime(
+    engine: Engine,
+    name: str,
+    *,
+    registry: str | None,
+    precondition: Callable[[], None] = lambda: None,
+) -> Deployment | None:
     """Add the current runtime to a function's image, and deploy the new image.
 
     Returns None if the image already has the current runtime. The new image is pushed to
-    `registry`, which defaults to the old image's registry.
+    `registry`, which defaults to the old image's registry. `precondition` raises to prevent the
+    replacement of the replicas.
     """
     engine.require_manager()
     require_undrained(engine)
@@ -50,13 +58,15 @@ def upgrade_runtime(engine: Engine, name: str, *, registry: str | None) -> Deplo
             f"{name} belongs to the stack {stack}, which has to name its new image: {display_name}",
             hint="Write it as `image:` into the stack's file, and `docker stack deploy` that.",
         )
+    precondition()
     operations = Operations(SwarmStore(engine), SwarmLeftovers(engine))
     with operations.hold("rebuild", name), engine.errors():
         service = Services(engine).existing(name)
         if container_of(service)["Image"] == old_image:
             spec = FunctionSpec(name=name, image=renewed.image, image_name=renewed.image_name)
             return _deploy(engine, operations, service, spec)
-    return upgrade_runtime(engine, name, registry=registry)  # a deploy has replaced the image
+    # A deploy has replaced the image.
+    return upgrade_runtime(engine, name, registry=registry, precondition=precondition)
 
 
 def _deploy(

@@ -16,6 +16,7 @@ from funker.backends.adopted_names import find_any
 from funker.backends.errors import NoPolicy, NotAFunction
 from funker.backends.models import DeployedFunction, LogLine
 from funker.deploy import app_rollback, pending_deploys, rollback, rollback_spec
+from funker.deploy.database_guard import require_saved
 from funker.images.runtime import program_version
 from funker.names.canaries import canary_of
 from funker.protocol.errors import FunctionNotFound
@@ -160,6 +161,8 @@ class Scale(_FunctionRequest):
             replicas = function.spec.scale.clamp(replicas)
         elif not fleet.remote_deploy:
             raise NoPolicy(function.name, stack=function.stack)
+        if replicas < function.wanted:
+            require_saved(fleet.backend, function.spec, "scaling down")
         is_stop = not replicas and function.spec.scale is None
         with fleet.backend.operations.hold(
             "scaling to zero" if is_stop else "scaling", function.name
@@ -179,7 +182,9 @@ class Restart(_FunctionRequest):
     url_check: bool = True
 
     def handle(self, fleet: FleetContext) -> object:
-        name = fleet.find(self.name).name
+        function = fleet.find(self.name)
+        require_saved(fleet.backend, function.spec, "a restart")
+        name = function.name
         return {"name": name, "replicas": fleet.backend.restart(name, url_check=self.url_check)}
 
 

@@ -266,7 +266,8 @@ class Router:
     ) -> dict[str, FunctionStatus]:
         """Return the status of all functions that have replicas, calls or a desired count.
 
-        With `changed`, omit the sleeping functions that it doesn't name.
+        With `changed`, omit the sleeping functions that it doesn't name. Replicas with databases
+        are listed even without `include_replicas`, because the reconciler must not stop them.
         """
         pools = self._replicas.pools
         desired = self._replicas.desired_replicas
@@ -275,8 +276,11 @@ class Router:
         for name in dict.fromkeys(names):
             if (pool := pools.get(name)) is not None:
                 status = functions[name] = pool.status(now)
-                if include_replicas:
-                    status.replicas = [replica.status(now) for replica in pool.replicas.values()]
+                status.replicas = [
+                    replica.status(now)
+                    for replica in pool.replicas.values()
+                    if include_replicas or replica.databases.paths
+                ]
             elif name in desired:
                 functions[name] = FunctionStatus(starting=desired[name])
         for name in self._stand_ins.reports.keys() & functions.keys():
@@ -387,8 +391,8 @@ class Router:
                 self._on_failed(peer, message, now)
             case Crashed():
                 self._on_crashed(peer, message, now)
-            case Databases(paths=paths) if (replica := self._replicas.get(peer)) is not None:
-                replica.databases = [*paths]
+            case Databases() if (replica := self._replicas.get(peer)) is not None:
+                replica.databases = message
             case Health() if (replica := self._replicas.get(peer)) is not None:
                 self._calls.actions += self._health.on_report(replica, message, now)
                 self.long_polls.changed("status", replica.function)

@@ -160,9 +160,11 @@ class HealthChecked(Event):
 
 
 class DatabasesFound(Event):
-    """The app has written to these databases in its own directory, which ends with the replica."""
+    """The app has written to these databases outside of volumes. See `Databases`."""
 
     paths: list[str]
+    directory: str = ""
+    host_directory: str = ""
 
 
 class UrlChecked(Event):

@@ -176,7 +176,8 @@ class MainLoop:
 
     def _search_databases(self) -> None:
         if (paths := self._databases.search()) is not None:
-            self._dispatch(DatabasesFound(paths))
+            watch = self._databases
+            self._dispatch(DatabasesFound(paths, watch.directory, watch.host_directory))
 
     def _dispatch(self, event: Event) -> None:
         if not self._loaded and type(event) is Loaded:

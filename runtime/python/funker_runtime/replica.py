@@ -291,8 +291,8 @@ class Replica:
                 self._report_crash(how, uptime_s, count)
             case HealthChecked(failures, problem):
                 self._on_health_checked(Health(failures=failures, problem=problem))
-            case DatabasesFound(paths):
-                self._on_databases_found(paths)
+            case DatabasesFound():
+                self._on_databases_found(event)
             case UrlChecked(statuses):
                 self.url_statuses = statuses
                 self._actions.append(ReportUrlStatuses())
@@ -781,10 +781,12 @@ class Replica:
             )
             self._send(ROUTER, crashed)
 
-    def _on_databases_found(self, paths: list[str]) -> None:
-        if new := [path for path in paths if path not in self._databases.paths]:
+    def _on_databases_found(self, found: DatabasesFound) -> None:
+        if new := [path for path in found.paths if path not in self._databases.paths]:
             self._actions.append(WriteLog(loss_warning(new)))
-        self._databases = Databases(paths=tuple(paths))
+        self._databases = Databases(
+            paths=tuple(found.paths), directory=found.directory, host_directory=found.host_directory
+        )
         if self._router.is_up and self._router.is_registered:
             self._send(ROUTER, self._databases)
 

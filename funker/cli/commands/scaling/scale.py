@@ -9,7 +9,6 @@ import typer
 
 from funker.cli import options, output
 from funker.cli.canary_watch import canaries_of
-from funker.cli.commands.functions import warn_of_databases
 from funker.cli.exit_codes import UsageError
 from funker.cli.session import Session, backend_of
 from funker.protocol.defaults import CATALOGUE_OVERDUE_S
@@ -42,6 +41,7 @@ def scale(
     N` is the same as `funker scale NAME=N`.
     """
     from funker.backends.errors import NoPolicy
+    from funker.deploy.database_guard import require_saved
 
     requested = parse_counts(words)
     backend = backend_of(ctx)
@@ -50,6 +50,8 @@ def scale(
     for function, count in targets:
         if count is None and function.spec.scale is None:
             raise NoPolicy(function.name, stack=function.stack)
+        if count is not None and count < function.wanted:
+            require_saved(backend, function.spec, "scaling down")
     for function, count in targets:
         with output.progress():
             if count is None:
@@ -98,6 +100,8 @@ def restart(
     A new replica has to start and stay up before any old one stops. Otherwise the old replicas keep
     serving, and the command fails.
     """
+    from funker.deploy.database_guard import require_saved
+
     session: Session = ctx.obj
     if key:
         from funker.deploy.remote import KeyDeployer
@@ -111,7 +115,8 @@ def restart(
     backend = session.backend()
     # Resolve all names before changing anything.
     functions = [backend.find(name) for name in names]
-    warn_of_databases(backend, functions)
+    for function in functions:
+        require_saved(backend, function.spec, "a restart")
     for name in dict.fromkeys(function.name for function in functions):
         with output.progress():
             replicas = backend.restart(name, url_check=url_check)

@@ -50,6 +50,7 @@ def sleep(
     data in its container, the command fails with that reason. The next request wakes it as usual.
     """
     from funker.backends.adopted_names import find_any
+    from funker.deploy.database_guard import require_saved
     from funker.spec.parse.values import parse_positive_duration
 
     timeout_s = parse_positive_duration(timeout, field="timeout")
@@ -59,7 +60,9 @@ def sleep(
     name = find_any(backend, name).name
     with backend.controller() as controller:
         controller.query("status")  # without a controller, nothing would wake it
-        _require_may_sleep(find_any(backend, name), held_until=backend.held_until(name))
+        function = find_any(backend, name)
+        _require_may_sleep(function, held_until=backend.held_until(name))
+        require_saved(backend, function.spec, "sleep")
         deadline = time.monotonic() + timeout_s
         try:
             # It ends by itself if this command is killed.

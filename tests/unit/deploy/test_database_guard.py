@@ -1,0 +1,57 @@
+"""Which deploys may stop a replica that has a database, and which of its databases count."""
+
+import pytest
+
+from funker.deploy.database_guard import must_keep_databases, stops_replicas
+from funker.protocol.status import ReplicaStatus
+from funker.spec import FunctionSpec
+from funker.spec.unsaved_databases import unsaved_databases
+
+APP = FunctionSpec(
+    name="app", image="sha256:1", isolation="none", public=True, secrets=["db"], replicas=2
+)
+
+
+@pytest.mark.parametrize(
+    ("change", "stops", "is_held_up"),
+    [
+        ({"image": "sha256:2"}, True, True),
+        ({"env": {"A": "1"}}, True, True),
+        ({"mounts": ["source=a,target=/data"]}, True, True),
+        ({"limit_memory": "64m"}, True, True),
+        ({"secrets": ["db", "mail"]}, True, True),
+        ({"replicas": 1}, True, True),
+        ({"scale": {"min": 0, "max": 1}}, True, True),
+        ({"public": False, "image": "sha256:2"}, True, True),
+        ({"secrets": []}, True, False),
+        ({"secrets": ["new-db"]}, True, False),
+        ({"public": False}, False, False),
+        ({"allow_ips": ["10.0.0.0/8"]}, False, False),
+        ({"may_call": ["add"]}, False, False),
+        ({"replicas": 3}, False, False),
+        ({"scale": {"min": 0}}, False, False),
+        ({"labels": {"a": "b"}}, False, False),
+    ],
+)
+def test_only_a_deploy_that_stops_replicas_without_urgency_is_held_up(change, stops, is_held_up):
+    wanted = APP.changed(**change)
+    assert (stops_replicas(APP, wanted), must_keep_databases(APP, wanted)) == (stops, is_held_up)
+
+
+@pytest.mark.parametrize(
+    ("replica", "disposable", "paths"),
+    [
+        ({"databases": ["a.db"]}, "", ["/app/a.db"]),
+        ({"databases": ["a.db"], "host_directory": "/tmp/copy"}, "", ["/app/a.db"]),
+        ({"databases": ["a.db", "/var/b.db"], "directory": "/srv"}, "", ["/srv/a.db", "/var/b.db"]),
+        ({"databases": ["a.db", "b.db"]}, "/app/a.db", ["/app/b.db"]),
+        ({"databases": ["cache/a.db"]}, "/app/cache", []),
+        ({"databases": ["a.db"]}, "/", []),
+        ({"databases": ["/var/cache/a.db"]}, "", []),
+        ({"databases": ["a.db"], "leaving": True}, "", []),
+    ],
+)
+def test_a_database_counts_unless_it_is_disposable(replica, disposable, paths):
+    spec = APP.changed(labels={"funker.disposable": disposable})
+    found = unsaved_databases(spec, [ReplicaStatus(**replica)])
+    assert [database.path for database in found] == paths
