@@ -99,10 +99,10 @@ def select_functions(
     """Return the selected functions. Raises `UsageError`, `SpecError` or `FileError`.
 
     `--file` and `--environment` may come from variables that were set for `deploy`. So unless
-    `is_strict` is set, a source outside of the project is only a warning. `project_flag` names an
-    option that is an error without a project. `kept` returns a single function's earlier settings,
-    given its name. With `may_ask`, a terminal is asked for what an environment's entry lacks.
-    Without `needs_variables`, unset variables are left for the caller to refuse.
+    `is_strict` is set, those variables only cause a warning for a source outside of the project.
+    `project_flag` names an option that is an error without a project. `kept` returns a single
+    function's earlier settings, given its name. With `may_ask`, a terminal is asked for what an
+    environment's entry lacks. Without `needs_variables`, the caller refuses unset variables.
 
     From here on, messages mask the functions' values that came from variables.
     """
@@ -146,13 +146,15 @@ def _select(
     project_flag: str,
 ) -> Selection:
     if not request.image and (selection := _from_project(request, warn, is_strict=is_strict)):
-        return _renamed(selection, request.name, warn)
+        return _renamed(selection, request.name)
     if project_flag:
         raise no_project_error(project_flag)
     selection = _single_source(request, kept, warn)
     if request.prune and selection.project is None:
         raise no_project_error("--prune")
     if request.environment:
+        if request.environment != os.environ.get("FUNKER_ENVIRONMENT"):
+            raise no_project_error("--environment")
         warn(f"the environment {request.environment} has no effect: no project has this function")
     return selection
 
@@ -186,7 +188,8 @@ def _from_project(
     if found is None:
         return _from_other_project(request, warn) if len(arguments) == 1 else None
     project, names = found
-    if not is_strict and project.names_of(arguments) is None and is_source(arguments[0]):
+    is_optional = not is_strict and request.file == Path(os.environ.get("FUNKER_FILE", ""))
+    if is_optional and project.names_of(arguments) is None and is_source(arguments[0]):
         warn(f"{project.path} has no effect: {arguments[0]} isn't one of its functions")
         return None
     functions = project.select(names)
@@ -236,12 +239,14 @@ def _warn_of_unused_settings(file: Path, warn: Callable[[str], object]) -> None:
             )
 
 
-def _renamed(selection: Selection, name: str | None, warn: Callable[[str], object]) -> Selection:
+def _renamed(selection: Selection, name: str | None) -> Selection:
     if not name:
         return selection
     if len(selection.functions) != 1:
-        warn(f"--name {name} has no effect, because there are several functions")
-        return selection
+        raise UsageError(
+            f"--name {name} has no effect, because there are several functions",
+            hint="Leave it out, or select one function.",
+        )
     (function,) = selection.functions
     renamed = function._replace(config=function.config.changed(name=name))
     return selection._replace(functions=(renamed,))
@@ -255,9 +260,12 @@ def _single_source(
     """Select the function of an image or a source, and the workers of its Procfile."""
     from funker.project.detection.functions import WEB_SERVER_FIELDS, describe, functions_of
     from funker.project.reader import Project, read_function
+    from funker.spec.parse.build_options import SOURCE_FIELDS
 
     origin = _image_origin(request, request.image) if request.image else _source_origin(request)
     earlier = kept(origin["name"]) if kept else {}
+    if request.image:
+        earlier = {field: value for field, value in earlier.items() if field not in SOURCE_FIELDS}
     read = partial(read_function, environ=os.environ, flags=request.flags, earlier=earlier)
     app = _app_of(origin["source"], {**earlier, **request.flags}) if "source" in origin else None
     if "source" in origin and "command" not in {**earlier, **request.flags}:

@@ -17,10 +17,10 @@ from funker.images.source import git
 from funker.images.source.handler_arguments import signature_of
 from funker.images.source.reader import Source
 from funker.progress_log import report_progress, report_warning
-from funker.spec import FunctionConfig, FunctionSpec, startup_hints
+from funker.spec import FunctionConfig, FunctionSpec, SpecError, startup_hints
 from funker.spec.environments import temporary_owner
 from funker.spec.labels import UNPUSHED_LABEL
-from funker.spec.parse.build_options import DOCKERFILE_FIELDS, BuildOptions, parse_build_secret
+from funker.spec.parse.build_options import SOURCE_FIELDS, BuildOptions, parse_build_secret
 from funker.spec.settings_table import SETTINGS
 from funker.spec.web_defaults import with_server_defaults
 
@@ -60,18 +60,15 @@ def open_source(
     return replace(source, port=config.port)
 
 
-def without_build_settings(config: FunctionConfig) -> FunctionConfig:
-    """Return the config of an existing image without build settings, and warn if it has any."""
-    rows = [
-        row
-        for row in SETTINGS.values()
-        if row.field in (*DOCKERFILE_FIELDS, "build_command", "pull") and getattr(config, row.field)
-    ]
-    if rows:
-        flags = ", ".join(row.flag for row in rows)
-        report_warning(f"{config.image} is an existing image, so this is ignored: {flags}")
-    defaults = FunctionConfig.model_fields
-    return config.changed(**{row.field: defaults[row.field].default for row in rows})
+def require_no_build_settings(config: FunctionConfig) -> None:
+    """Raise `SpecError` if the config of an existing image has a setting that needs a build."""
+    for row in SETTINGS.values():
+        if row.field in SOURCE_FIELDS and getattr(config, row.field):
+            raise SpecError(
+                row.flag.removeprefix("--"),
+                f"it has no effect, because {config.image} is an existing image",
+                hint=f"Leave it out, or write `{row.field}: null` in the entry of {config.name}.",
+            )
 
 
 def build_spec(
@@ -85,7 +82,7 @@ def build_spec(
     """
     name = config.name or (source.name if source else "")
     if source is None:
-        config = without_build_settings(config)
+        require_no_build_settings(config)
     else:
         config = config.changed(triggers=config.triggers.with_subscriptions(source.subscriptions()))
         source = replace(source, is_for_development=bool(temporary_owner(config.labels)))

@@ -38,11 +38,6 @@ def warnings_of(
     signature = read_signature(built.labels)
     warnings += _document_warnings(name, signature_of(source, config), signature)
     if source is None:
-        if unused := [field for field in ("runtime", "command") if getattr(config, field)]:
-            warnings.append(
-                f"{name}: `{unused[0]}` has no effect with an image, which has its own command. "
-                "Remove it, or build an image with that command"
-            )
         return tuple(warnings)
     warnings += [*_annotation_warnings(name, source), *provider_warnings(name, signature)]
     warnings += tmp_warnings(name, config, source, is_local=not has_containers)

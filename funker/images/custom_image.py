@@ -81,7 +81,7 @@ def plan(
 
 
 def _check_options(source: Source) -> None:
-    """Raise `SourceError` for an unknown stage, and warn of unused arguments and secrets."""
+    """Raise `SourceError` for an unknown stage or a build command, and warn of unused inputs."""
     text = source.dockerfile()
     path = source.dockerfile_path
     options = source.options
@@ -92,7 +92,10 @@ def _check_options(source: Source) -> None:
         if not (_PREDEFINED_ARGUMENT.fullmatch(name) or PROXY_ARGUMENT.fullmatch(name)):
             report_warning(f"--build-arg: {path} has no `ARG {name}`")
     if options.command:
-        report_warning(f"--build-command is ignored, because {path} builds the image")
+        raise SourceError(
+            f"--build-command has no effect, because {path} builds the image",
+            hint=f"Leave it out, and add the command to {path} as a `RUN` line.",
+        )
     for secret in options.secrets:
         if "type=secret" not in text or secret.id not in text:
             mount = f"--mount=type=secret,id={secret.id}"

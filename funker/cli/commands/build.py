@@ -85,14 +85,14 @@ def _build(
     ctx: typer.Context, function: DesiredFunction, *, update: bool = False, tag: str | None = None
 ) -> PreparedImage:
     """Build the function's image without pushing it. Raises `FunkerError`."""
-    from funker.deploy.pipeline import without_build_settings
+    from funker.deploy.pipeline import require_no_build_settings
 
     config = function.config
     if (image := config.image) is not None:
         if tag:
             raise UsageError(f"--tag needs a source, and {config.name} has an image")
         with output.progress():
-            config = without_build_settings(config)
+            require_no_build_settings(config)
             return backend_of(ctx).prepare_existing(
                 image,
                 config.name,

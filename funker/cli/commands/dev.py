@@ -92,7 +92,10 @@ def dev(
         usage_of(functions) as usage,
     ):
         if address.is_required and not functions.target.private:
-            output.warn("--http has no effect: the running controller serves the functions")
+            raise UsageError(
+                "--http has no effect: the running controller serves the functions",
+                hint="Leave it out, or change the controller's port with `funker up --http`.",
+            )
         server.serve(functions, usage)
 
 

@@ -276,13 +276,15 @@ def _named_dockerfile(text: str, context: Path, within: Path | None) -> Path | N
 
 
 def _with_options(source: Source, options: BuildOptions) -> Source:
-    """Add the options. Without a Dockerfile, only `pull` applies, and the others get a warning."""
+    """Add the options. Without a Dockerfile, only `pull` applies, and the others are refused."""
     if source.has_custom_dockerfile:
         return replace(source, options=replace(options, dockerfile=""))
-    warnings = source.warnings
     if flags := ", ".join(replace(options, pull=False).flags()):
-        warnings += (f"{source.name} has no Dockerfile, so this is ignored: {flags}",)
-    return replace(source, options=BuildOptions(pull=options.pull), warnings=warnings)
+        raise SourceError(
+            f"{flags} has no effect, because {source.name} has no Dockerfile",
+            hint="Leave it out. In a project, give it only to the functions with a Dockerfile.",
+        )
+    return replace(source, options=BuildOptions(pull=options.pull))
 
 
 def _with_dockerfile(

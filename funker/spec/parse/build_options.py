@@ -17,6 +17,8 @@ ARGS_FIELD = "build_args"
 SECRETS_FIELD = "build_secrets"
 #: The fields that only apply to the build of a Dockerfile.
 DOCKERFILE_FIELDS = ("dockerfile", ARGS_FIELD, "target", SECRETS_FIELD)
+#: The settings that have no meaning for an existing image.
+SOURCE_FIELDS = (*DOCKERFILE_FIELDS, "build_command", "runtime", "command")
 #: Starts a path that is relative to the function's source, not to the current directory.
 IN_SOURCE = "source://"
 #: The build argument that names the runtime image.

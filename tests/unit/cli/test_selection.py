@@ -223,7 +223,19 @@ def test_a_misread_schedule_gets_a_warning_wherever_it_is_set(
 
 def test_a_command_for_an_image_isn_t_ignored_silently(run_cli, fake_backend, tree):
     Path("funker.yaml").write_text("functions: {web: {image: 'add:1', command: serve}}")
-    assert "warning: web: `command` has no effect with an image" in run_cli("deploy")[2]
+    code, _, err = run_cli("deploy")
+    assert (code, "command: it has no effect" in err) == (2, True), err
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        ["build", "./alone", "--environment", "qa"],
+        ["build", "./alone", "--file", "shop/funker.yaml"],
+    ],
+)
+def test_an_option_that_would_be_ignored_is_refused(run_cli, fake_backend, tree, words):
+    assert run_cli(*words)[0] == 2
 
 
 @pytest.mark.parametrize("file", ["alone/handler.py", "shop/fn/a/handler.py"])

@@ -8,13 +8,14 @@ from pathlib import Path
 import pytest
 
 from funker.cli.commands.build import fetch_source
-from funker.deploy.pipeline import open_source, without_build_settings
+from funker.deploy.pipeline import open_source, require_no_build_settings
+from funker.images.errors import SourceError
 from funker.images.source.build_inputs import read_secret
 from funker.progress_log import progress_handler
 from funker.project import last_applied
 from funker.project.reader import read_project
 from funker.protocol.errors import FunkerError
-from funker.spec import FunctionConfig
+from funker.spec import FunctionConfig, SpecError
 from funker.spec.export import export_settings
 
 VALUE = "s3cr3t-value"
@@ -172,18 +173,21 @@ def test_the_dockerfile_of_a_repository_is_relative_to_the_context_and_inside_th
             open_source(config.changed(dockerfile=path))
 
 
-def test_settings_that_cannot_apply_get_a_warning():
+@pytest.mark.parametrize("setting", [{"target": "web"}, {"build_args": ["A=1"]}])
+def test_a_dockerfile_s_settings_are_refused_without_one(setting):
     Path("handler.py").write_text("def handle(): pass")
-    settings = {"target": "web", "build_args": ["A=1"], "pull": True}
-    handler = FunctionConfig(source="handler.py", name="add", **settings)
-    assert warnings_of(lambda: open_source(handler)) == [
-        "add has no Dockerfile, so this is ignored: --build-arg, --target"
-    ]
-    image = FunctionConfig(image="nginx", **settings)
-    assert without_build_settings(image) == FunctionConfig(image="nginx")
-    assert warnings_of(lambda: without_build_settings(image)) == [
-        "nginx is an existing image, so this is ignored: --build-arg, --target, --pull"
-    ]
+    with pytest.raises(SourceError, match="has no effect, because add has no Dockerfile"):
+        open_source(FunctionConfig(source="handler.py", name="add", **setting))
+
+
+@pytest.mark.parametrize(
+    "field", ["dockerfile", "target", "build_command", "command", "build_args", "build_secrets"]
+)
+def test_a_build_s_settings_are_refused_for_an_existing_image(field):
+    value = ["A"] if field.endswith("s") else "a"
+    with pytest.raises(SpecError, match="nginx is an existing image") as refusal:
+        require_no_build_settings(FunctionConfig(image="nginx", **{field: value}))
+    assert f"`{field}: null`" in refusal.value.hint
 
 
 def test_the_stored_options_do_not_depend_on_the_current_directory():
