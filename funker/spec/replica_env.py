@@ -157,10 +157,12 @@ def parse_env_file(
         warn(warning)
     # In other env files, a placeholder is the swarm's template, as with `docker service create`.
     is_dotenv = path.name.startswith(".env")
-    return {
-        name: hidden(as_text(value) if is_dotenv or value == environ.get(name) else value)
+    texts = {
+        name: as_text(value) if is_dotenv or value == environ.get(name) else value
         for name, value in variables.items()
     }
+    # The original value has the mark of the unset variables in it.
+    return {name: hidden(text, [text, variables[name]]) for name, text in texts.items()}
 
 
 def parse_variable(text: str) -> tuple[str, str | None]:

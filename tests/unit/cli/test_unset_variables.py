@@ -35,6 +35,7 @@ def write(settings, rest=""):
         ("env: [GONE]", ""),
         ("env: {A: $URL}", ""),
         ("env: [INDIRECT]", ""),
+        ("env_file: .env", ""),
         ("labels: [a=$GONE]", ""),
         ("timeout: $GONE", ""),
         ("http_host: $GONE", ""),
@@ -104,8 +105,9 @@ def test_one_error_names_all_unset_variables_of_a_function_s_own_file(run_cli, w
     assert "labels: the variable C isn't set" in err
 
 
-def test_an_option_that_names_an_unset_variable_is_refused(run_cli, fake_backend):
-    assert "the variable GONE isn't set" in run_cli("deploy", "thumb", "-e", "GONE")[2]
+@pytest.mark.parametrize("option", ["--env=GONE", "--env-file=.env"])
+def test_an_option_that_names_an_unset_variable_is_refused(run_cli, fake_backend, option):
+    assert "the variable GONE isn't set" in run_cli("deploy", "thumb", option)[2]
     assert fake_backend.deployed().keys() == {"add", "echo"}
 
 
