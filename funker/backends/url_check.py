@@ -31,8 +31,10 @@ from funker.protocol.errors import Cancelled, FunkerError
 from funker.protocol.flow_control import WINDOW_BYTES
 from funker.protocol.messages import Error, HttpRequest, Result
 from funker.spec import FunctionSpec
+from funker.spec.access import Access
 from funker.spec.function_url import urls_of
 from funker.spec.labels import LAST_APPLIED_LABEL
+from funker.spec.versions import is_same
 from funker.telemetry.proxy_stats import ASLEEP
 from funker.util.url_statuses import (
     BAD_REQUEST,
@@ -234,10 +236,7 @@ class UrlCheck:
         problem = f"{self.url} gives {', and then '.join(dict.fromkeys(responses))}"
         hint = f"{_remedy(statuses, self.url)} {self._hint}".lstrip()
         if result == "broken":
-            # Undoing any other change wouldn't repair the app, and might widen its access.
-            if self._old and (
-                is_new or self._request_to(self._old) != self._request_to(self._spec)
-            ):
+            if self._should_be_undone(is_new=is_new):
                 message = f"{self._spec.name}: {problem} in the new replicas"
                 raise UrlCheckFailed(message, hint=hint, output_tail=last_output)
             message = f"{self._spec.name} is deployed, but {problem}"
@@ -247,6 +246,16 @@ class UrlCheck:
             last_output = ""
         lines = ["The app's last output:", *last_output.splitlines()] if last_output else []
         self.warnings.append((f"{problem}. {hint} " + "\n  ".join(lines)).rstrip())
+
+    def _should_be_undone(self, *, is_new: bool) -> bool:
+        """Whether the change may have broken the app, and does more than narrow its access."""
+        old, spec = self._old, self._spec
+        if old is None:
+            return False
+        old_access = Access.of(old)
+        if old_access.beyond(Access.of(spec)) and is_same(old_access.applied_to(spec), old):
+            return False
+        return is_new or self._request_to(old) != self._request_to(spec)
 
     def _get(self, name: str, sent: HttpRequest, *, wait_s: float) -> int:
         """Return the status from a replica, for which this waits `wait_s`. Raises `FunkerError`."""

@@ -170,7 +170,8 @@ def test_a_500_whose_body_breaks_off_can_still_fail_the_deploy():
 def test_a_broken_version_is_refused_if_there_is_one_to_return_to(
     old, is_new, is_refused, is_public
 ):
-    check = UrlCheck(Gateway(500, 500), APP.changed(public=is_public), [old] if old else [])
+    deployed = [old.changed(public=is_public)] if old else []
+    check = UrlCheck(Gateway(500, 500), APP.changed(public=is_public), deployed)
     if is_refused:
         with pytest.raises(UrlCheckFailed, match="gives status 500 in the new replicas") as failure:
             check.judge_replicas("app", is_new=is_new)
@@ -178,6 +179,17 @@ def test_a_broken_version_is_refused_if_there_is_one_to_return_to(
     else:
         check.judge_replicas("app", is_new=is_new)
         assert check.error.message.startswith("app is deployed, but ")
+
+
+def test_a_broken_app_can_be_closed_unless_the_deploy_changes_more():
+    closed = APP.changed(public=False)
+    check = UrlCheck(Gateway(), closed, [APP])
+    check.judge_preflight(lambda: [500, 500], str)
+    assert check.error
+    with pytest.raises(UrlCheckFailed):
+        UrlCheck(Gateway(), closed.changed(env={"A": "1"}), [APP]).judge_preflight(
+            lambda: [500, 500], str
+        )
 
 
 def test_a_judged_preflight_needs_no_request_through_the_router():

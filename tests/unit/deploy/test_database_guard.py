@@ -38,6 +38,16 @@ def test_only_a_deploy_that_stops_replicas_without_urgency_is_held_up(change, st
     assert (stops_replicas(APP, wanted), must_keep_databases(APP, wanted)) == (stops, is_held_up)
 
 
+def test_closing_a_web_app_replaces_its_replicas_but_only_opening_is_held_up():
+    opened = APP.changed(port=8000)
+    closed = opened.changed(public=False)
+    assert stops_replicas(opened, closed)
+    assert (must_keep_databases(opened, closed), must_keep_databases(closed, opened)) == (
+        False,
+        True,
+    )
+
+
 @pytest.mark.parametrize(
     ("replica", "disposable", "paths"),
     [
