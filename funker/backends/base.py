@@ -13,7 +13,6 @@ from funker.backends.interfaces.combined import DeployBackend, SignInBackend
 from funker.backends.interfaces.controller import ControllerManager
 from funker.backends.interfaces.holds import HoldManager
 from funker.backends.interfaces.replicas import ReplicaManager
-from funker.backends.interfaces.secrets import SecretStore
 from funker.backends.interfaces.services import ServiceManager
 from funker.backends.interfaces.volumes import VolumeManager
 
@@ -23,7 +22,6 @@ class Backend(
     SignInBackend,
     ReplicaManager,
     HoldManager,
-    SecretStore,
     ControllerManager,
     ServiceManager,
     BackupManager,

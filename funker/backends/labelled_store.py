@@ -26,11 +26,13 @@ from funker.spec.versions import DeployInfo, Version, expired_numbers, is_same, 
 
 #: Marks a config that holds a version. The value is the function's name.
 VERSION_LABEL = "funker.version-of"
+#: Marks a secret for functions on a swarm. The value is the name under which users refer to it.
+SECRET_LABEL = "funker.secret"  # noqa: S105
 #: Marks a project's secret or config. The value is the project's name for it.
 CONTENT_LABEL = "funker.content-of"
 #: The sequence number of a project's secret or config (see `spec.content`).
 NUMBER_LABEL = "funker.content-number"
-#: The digest of the content of a project's secret or config.
+#: The digest of what the last deploy has read from the project's files for a secret or config.
 DIGEST_LABEL = "funker.content-digest"
 #: Marks a config that records an unfinished project deploy. The value is the function's name.
 PENDING_LABEL = "funker.pending-deploy"
@@ -87,11 +89,11 @@ class LabelledStore(Protocol):
         """Return a text that contains the name of every secret and config that functions use."""
 
 
-def item_name(owner: str, suffix: str) -> str:
+def item_name(owner: str, suffix: str, *, max_chars: int = _MAX_NAME_LENGTH) -> str:
     """Return `owner + suffix`, shortened with a hash of `owner` if it exceeds the length limit."""
-    if len(owner) + len(suffix) > _MAX_NAME_LENGTH:
+    if len(owner) + len(suffix) > max_chars:
         suffix = f"-{hashlib.sha256(owner.encode()).hexdigest()[:8]}{suffix}"
-    return owner[: _MAX_NAME_LENGTH - len(suffix)] + suffix
+    return owner[: max_chars - len(suffix)] + suffix
 
 
 class Revisions(NamedTuple):
@@ -267,6 +269,8 @@ class StoreBackend:
                 NUMBER_LABEL: str(entry.number),
                 DIGEST_LABEL: entry.digest,
             }
+            if kind == "secret":
+                labels[SECRET_LABEL] = entry.name
             if not (is_new and create) or self._store.put(kind, entry.name, content, labels):
                 return entry.name, is_new
             if existing_contents == previous_contents:
@@ -275,6 +279,9 @@ class StoreBackend:
                     hint="Rename it in the project file.",
                 )
             previous_contents = existing_contents  # lost a race with another deploy
+
+    def stored_contents(self, kind: Kind) -> list[StoredContent]:
+        return [*self._contents(kind)]
 
     def prune_contents(self, gone: Collection[str] = ()) -> None:
         kinds: tuple[Kind, ...] = ("secret", "config")

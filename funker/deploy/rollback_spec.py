@@ -6,7 +6,6 @@ and a credential keeps its current value, because the earlier one may have leake
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
 from dataclasses import replace
 
@@ -14,6 +13,7 @@ from funker.project import last_applied
 from funker.spec import FunctionSpec, Secret
 from funker.spec.access import FIELDS as ACCESS_FIELDS
 from funker.spec.access import Access, Exposure, options_of
+from funker.spec.content import without_staged_secrets
 from funker.spec.export import export_settings
 from funker.spec.versions import Version
 from funker.util.redaction import is_credential_name, passwords_in
@@ -23,7 +23,7 @@ def restorable(target: Version, history: Sequence[Version], limit: Access) -> Ve
     """Return the version as a rollback deploys it. `limit` is the access that applies now."""
     if target.spec is None:
         return target
-    spec = _with_current_credentials(target.spec, history)
+    spec = _with_current_credentials(without_staged_secrets(target.spec), history)
     return replace(target, spec=with_access_limit(spec, limit))
 
 
@@ -58,16 +58,14 @@ def with_access_limit(spec: FunctionSpec, limit: Access) -> FunctionSpec:
 def _with_current_credentials(spec: FunctionSpec, history: Sequence[Version]) -> FunctionSpec:
     """Take each credential from the newest version that has one of that name or path."""
     newest: dict[str, Secret | str] = {}
-    revisions: dict[str, Secret] = {}
     for version in reversed(history):
         if version.spec:
-            newest |= _values(version.spec)
-            revisions |= {_stem(secret): secret for secret in version.spec.secrets}
+            newest |= _values(without_staged_secrets(version.spec))
     values = _values(spec)
     for name, old in values.items():
         new = newest.get(name, old)
         if isinstance(old, Secret) and isinstance(new, Secret):
-            new = old.model_copy(update={"source": revisions.get(_stem(new), new).source})
+            new = old.model_copy(update={"source": new.source})
         if _is_credential(name, old) or _is_credential(name, new):
             values[name] = new
     if values == _values(spec):
@@ -76,8 +74,6 @@ def _with_current_credentials(spec: FunctionSpec, history: Sequence[Version]) ->
         env={name: value for name, value in values.items() if isinstance(value, str)},
         secrets=[value for value in values.values() if isinstance(value, Secret)],
     )
-    if [*map(_stem, result.secrets)] == [*map(_stem, spec.secrets)]:
-        return result
     # Otherwise `deploy --keep` would attach the replaced secrets again.
     kept = {"secrets": export_settings(result).get("secrets"), "env": dict.fromkeys(result.env)}
     return result.changed(labels=last_applied.updated(result.labels, kept))
@@ -94,8 +90,3 @@ def _values(spec: FunctionSpec) -> dict[str, Secret | str]:
 
 def _is_credential(name: str, value: Secret | str) -> bool:
     return isinstance(value, Secret) or is_credential_name(name) or any(passwords_in(value))
-
-
-def _stem(secret: Secret) -> str:
-    """Return a secret's name without the revision number that a project's secret has."""
-    return re.sub(r"\.\d+$", "", secret.source)

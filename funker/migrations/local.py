@@ -6,6 +6,7 @@ import contextlib
 import json
 import re
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -14,8 +15,10 @@ from funker.backends.local.backend import Local
 from funker.backends.local.control_plane import lifecycle, saved_settings
 from funker.backends.local.control_plane.saved_settings import OFF, UpOptions
 from funker.backends.local.state import StateDirectory
-from funker.migrations import canaries, defaults
+from funker.migrations import canaries, defaults, project_secrets
 from funker.migrations.migration import Migration, Step
+from funker.migrations.project_secrets import LiveFunction
+from funker.spec.environments import PROJECT_LABEL
 
 #: Matches the gateway's address in the controller's log.
 _SERVING_LOG_LINE = re.compile(r'serving http://([^\s"]+)')
@@ -54,6 +57,26 @@ def _store_defaults(state: StateDirectory) -> None:
             _rewrite(state, file, lambda versions: [*map(defaults.complete_holder, versions)])
 
 
+def _take_live_secrets(state: StateDirectory) -> None:
+    revisions = Local({"FUNKER_STATE_DIR": str(state.root)}).stored_contents("secret")
+    functions = {
+        name: LiveFunction(
+            record.spec.labels.get(PROJECT_LABEL, ""),
+            {secret.source for secret in record.spec.secrets},
+        )
+        for name, record in state.records().items()
+    }
+
+    def with_live_secrets(function: LiveFunction, versions: Any) -> Any:
+        names = project_secrets.replacements(function, versions, functions.values(), revisions)
+        return [project_secrets.with_replacements(version, names) for version in versions]
+
+    with state.write_lock():
+        for name, function in functions.items():
+            if state.versions(name).exists():
+                _rewrite(state, state.versions(name), partial(with_live_secrets, function))
+
+
 def _rewrite(state: StateDirectory, file: Path, change: Callable[[Any], Any]) -> None:
     with state.translate_errors(), contextlib.suppress(ValueError, TypeError):  # edited by hand
         stored = json.loads(file.read_bytes())
@@ -64,6 +87,7 @@ def _rewrite(state: StateDirectory, file: Path, change: Callable[[Any], Any]) ->
 STEPS = (
     Step(format=3, prepare=_store_options),
     Step(format=3, prepare=_store_defaults),
+    Step(format=3, finish=_take_live_secrets),
 )
 
 

@@ -383,7 +383,7 @@ def read_project(
     label = "/".join(filter(None, (file.name, environment))) if file.name else ""
     # With a suffix, the environment label already records the environment.
     owner_label = label or (f"/{environment}" if environment and not env_config.suffix else "")
-    owner = f"{file.name}-{entry}" if branch else label.replace("/", "-")
+    owner = f"{file.name}-{entry}" if branch else (label or environment or "").replace("/", "-")
     if (
         branch or (*environment_path, "suffix") in document.templates
     ):  # each branch may have other contents

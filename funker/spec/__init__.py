@@ -25,7 +25,7 @@ canary              the spec and label of a canary
 rollout             the stored record of a rollout, and its phases
 environments        the label that assigns a function to an environment
 previews            names, hosts and expiry of preview environments
-content             revisions of a project's secrets and configs
+content             names and digests of a project's secrets and configs
 signature           a handler's parameters, for forms and MCP tools
 signature_schema    converts type annotations to JSON Schema
 startup_hints       options to suggest when replicas fail to start

@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 from funker.names.canaries import canary_of, function_of_canary
 from funker.spec.access import Access
+from funker.spec.content import without_staged_secrets
 from funker.spec.function import FunctionSettings, FunctionSpec
 from funker.spec.parse.values import MAX_NAME_CHARS, SpecError
 from funker.spec.policies.triggers import Triggers
@@ -88,7 +89,8 @@ def as_canary(
     scaling = {} if weight else {"replicas": 1, "scale": None}
     fields = asdict(about)
     outer = {name: fields.pop(name) for name in _OUTER_FIELDS}
-    content = {"share": weight, "spec": spec.model_dump(mode="json"), "about": fields}
+    promoted = without_staged_secrets(spec)
+    content = {"share": weight, "spec": promoted.model_dump(mode="json"), "about": fields}
     content |= {**outer, "replay_check": replay_check, "at": at}
     text = json.dumps(content, separators=(",", ":"))
     return spec.changed(

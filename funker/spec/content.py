@@ -1,7 +1,8 @@
-"""Numbered revisions of a project's secrets and configs. Pure.
+"""The names and digests of a project's secrets and configs. Pure.
 
-Stored contents are immutable: when `token` changes, `token.2` is created next to `token.1`. A
-deploy switches a function to the new revision, and a rollback switches it back.
+A config is immutable: when `app` changes, `app.2` is created next to `app.1`. A deploy switches a
+function to the new revision, and a rollback switches it back. A secret keeps its name when its
+value changes (see `funker.deploy.project_secrets`), so its number only makes the name unique.
 """
 
 from __future__ import annotations
@@ -9,8 +10,11 @@ from __future__ import annotations
 import hashlib
 import hmac
 import os
+import re
 from collections.abc import Container, Iterable, Mapping
 from typing import Literal, NamedTuple
+
+from funker.spec.function import FunctionSpec
 
 Kind = Literal["secret", "config"]
 
@@ -24,6 +28,10 @@ LINE_BREAK_WARNING = (
 )
 #: Docker's limit on the name of a secret or config.
 _MAX_NAME_CHARS = 64
+#: Leaves room for the numbers and the word that a staged secret's name adds.
+MAX_SECRET_BASE_CHARS = 48
+#: Matches the name of a staged secret, and captures that of the secret which it is to replace.
+_STAGED_NAME = re.compile(r"(.+\.\d+)\.staged\.\d+")
 #: scrypt's cost factor N. A slow hash makes it expensive to brute-force a short secret.
 _SCRYPT_COST = 2**14
 #: scrypt's block size r.
@@ -42,6 +50,26 @@ class StoredContent(NamedTuple):
     def name(self) -> str:
         suffix = f".{self.number}"
         return self.of[: _MAX_NAME_CHARS - len(suffix)] + suffix
+
+
+def staged_base_name(secret: str) -> str:
+    """Return the base name under which a deploy stores a secret's new value for a while."""
+    return f"{secret}.staged"
+
+
+def unstaged_name(name: str) -> str:
+    """Return the name of the secret that a staged one is to replace. Other names are unchanged."""
+    staged = _STAGED_NAME.fullmatch(name)
+    return staged[1] if staged else name
+
+
+def without_staged_secrets(spec: FunctionSpec) -> FunctionSpec:
+    """Return the spec with the secrets themselves in place of their staged values."""
+    secrets = tuple(
+        secret.model_copy(update={"source": unstaged_name(secret.source)})
+        for secret in spec.secrets
+    )
+    return spec if secrets == tuple(spec.secrets) else spec.changed(secrets=secrets)
 
 
 def has_stray_line_break(secret: bytes) -> bool:

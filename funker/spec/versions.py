@@ -19,6 +19,7 @@ from typing import Any
 
 from funker import __version__
 from funker.protocol.errors import FunkerError
+from funker.spec.content import without_staged_secrets
 from funker.spec.function import FunctionSpec
 from funker.spec.labels import is_internal_label
 from funker.spec.parse.values import SpecError
@@ -33,6 +34,8 @@ MAX_MESSAGE_CHARS = 500
 NUMBER_LABEL = "io.funker.version"
 #: Service label with the running version's metadata as JSON, without the spec.
 DEPLOY_LABEL = "io.funker.deploy"
+#: The lists that a swarm's service has in an order of its own.
+_UNORDERED_FIELDS = ("secrets", "configs", "mounts", "constraints", "cap_add")
 #: Matches the tag of an image built by Funker, which is a content hash.
 _CONTENT_TAG = re.compile(r":[0-9a-f]{12}$")
 
@@ -87,7 +90,7 @@ class Version:
     gives_up: int = 0
 
     def to_json(self) -> dict[str, Any]:
-        spec = self.spec
+        spec = self.spec and without_staged_secrets(self.spec)
         return {
             "format": FORMAT,
             "funker": __version__,
@@ -131,7 +134,7 @@ def deploy_id_at(started: float) -> str:
 def is_same(first: FunctionSpec | None, second: FunctionSpec | None) -> bool:
     """Whether two specs are the same version from the user's point of view.
 
-    Ignores an autoscaled number of replicas, and Funker's internal labels.
+    Ignores an autoscaled number of replicas, Funker's internal labels, and staged secrets.
     """
     if first is None or second is None:
         return first is second
@@ -151,7 +154,11 @@ def has_same_code(first: FunctionSpec | None, second: FunctionSpec) -> bool:
 def _comparable(spec: FunctionSpec) -> FunctionSpec:
     labels = {name: text for name, text in spec.labels.items() if not is_internal_label(name)}
     replicas = spec.replicas if spec.scale is None else 1
-    return spec.changed(labels=labels, image=image_identity(spec), replicas=replicas, platform="")
+    spec = without_staged_secrets(spec)
+    ordered = {name: sorted(getattr(spec, name), key=repr) for name in _UNORDERED_FIELDS}
+    return spec.changed(
+        labels=labels, image=image_identity(spec), replicas=replicas, platform="", **ordered
+    )
 
 
 def with_version_labels(

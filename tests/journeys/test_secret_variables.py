@@ -111,16 +111,17 @@ def test_a_project_s_value_follows_deploys_but_no_rollback_and_appears_nowhere(p
     assert f"migrated {digest(f'{MARKER}-old')}" in run("deploy")
     assert "1 function unchanged" in run("deploy")
     (platform.sources / ".env").write_text(f"DB={MARKER}-new\n")
-    assert "vars_db.2" in run("deploy", "--dry-run", "--show-secrets", code=3)
+    assert "secret vars_db.1" in run("deploy", "--dry-run", "--show-secrets", code=3)
     run("deploy", "shop", "--check", f'=> "{digest(f"{MARKER}-new")}"')  # calls a canary
     assert digest(f"{MARKER}-new") in run("call", "shop")
     assert digest(f"{MARKER}-new") in run("exec", "shop", "--", "python3", "release.py")
-    assert "DATABASE_URL" in run("diff", "shop", "--show-secrets")
+    assert len(platform.backend.versions("shop")) == 1
+    run("deploy", "--timeout", "9s")
     run("rollback", "shop")
     assert digest(f"{MARKER}-new") in run("call", "shop")
 
     calls = until(lambda: json.loads(platform.funker.ok("calls", "shop", "--json").stdout))
-    until(lambda: digest(f"{MARKER}-old") in run("calls", "--tree", calls[0]["id"]), "the record")
+    until(lambda: digest(f"{MARKER}-new") in run("calls", "--tree", calls[0]["id"]), "the record")
     for words in (["logs"], ["inspect", "--json"], ["versions", "--json"]):
         run(*words, "shop")
     run("config")

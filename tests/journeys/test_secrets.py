@@ -111,7 +111,7 @@ def test_passwords_change_with_a_deploy_and_are_never_printed(platform):
 
     deploy(password="old", webhook="leaked", greeting="Hello")
     refused = run("secret", "create", "webhook", "--replace", stdin=b"fresh", code=2)
-    assert "nothing was replaced: the secret webhook of hook" in refused.stderr
+    assert "nothing was replaced: a project's secret webhook is called" in refused.stderr
     assert "WEBHOOK loses a part" in deploy(password="old", webhook=f"a${MARKER}", code=2).stderr
     assert "postgres://me:(hidden)@db" in deploy(password="broken", webhook="leaked", code=1).stderr
     changes = ["env.DB: (hidden) → (hidden)", "env.GREETING: Hello → Hi", "labels.tier: Hello → Hi"]

@@ -16,6 +16,7 @@ from funker.backends.interfaces.info import BackendInfo
 from funker.backends.interfaces.keys import KeyStore
 from funker.backends.interfaces.pending_deploys import PendingDeployStore
 from funker.backends.interfaces.rollouts import RolloutRecords
+from funker.backends.interfaces.secrets import SecretStore
 from funker.backends.interfaces.versions import VersionManager
 from funker.backends.interfaces.volumes import VolumeClaims
 
@@ -59,6 +60,12 @@ class EnvironmentBackend(
 
 
 class DeployBackend(
-    RolloutBackend, EnvironmentBackend, ImageBuilder, BackendInfo, VolumeClaims, Protocol
+    RolloutBackend,
+    EnvironmentBackend,
+    ImageBuilder,
+    SecretStore,
+    BackendInfo,
+    VolumeClaims,
+    Protocol,
 ):
     """Builds and deploys functions."""

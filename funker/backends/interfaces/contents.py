@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import Protocol
 
-from funker.spec.content import Kind
+from funker.spec.content import Kind, StoredContent
 
 
 class ContentStore(Protocol):
@@ -20,6 +20,9 @@ class ContentStore(Protocol):
         name, so functions that use an earlier content are unaffected. Nothing is stored if `create`
         is false.
         """
+
+    def stored_contents(self, kind: Kind) -> list[StoredContent]:
+        """Return the secrets or configs of all projects."""
 
     def prune_contents(self, gone: Collection[str] = ()) -> None:
         """Garbage-collect the contents that no function and no stored version references.

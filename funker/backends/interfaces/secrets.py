@@ -13,7 +13,7 @@ class SecretStore(Protocol):
     """Stores secrets for functions."""
 
     def secrets(self, *, deployer_owned: bool = False) -> list[str]:
-        """Return the sorted names of the secrets from `set_secret`: all, or only deployer-owned."""
+        """Return the sorted names of the secrets, also of projects: all, or only deployer-owned."""
 
     def set_secret(
         self,
@@ -24,6 +24,7 @@ class SecretStore(Protocol):
         force: bool = False,
         deployer_owned: bool = False,
         url_check: bool = True,
+        digest: str = "",
     ) -> SecretChange:
         """Store a secret for functions. Raises `NameTaken` unless `replace` allows a new value.
 
@@ -34,8 +35,8 @@ class SecretStore(Protocol):
         the URL check must pass it, or gets a warning with `force`.
 
         `deployer_owned` means that the value was set with a key for `funker.fleet`, so such keys
-        may attach the secret to any function.
+        may attach the secret to any function. A `digest` replaces that of a project's secret.
         """
 
     def remove_secret(self, name: str) -> None:
-        """Remove a secret created by `set_secret`. Raises `MissingResource`."""
+        """Remove a secret that no function uses. Raises `MissingResource`."""

@@ -1,4 +1,4 @@
-"""User-created secrets for local functions, and the paths of functions' secrets and configs.
+"""The secrets of local functions, and the paths of functions' secrets and configs.
 
 `funker secret create` writes `secrets/NAME`. The marker file `.NAME.of-deployers` exists if the
 value was set with a key for `funker.fleet`. Projects' secrets have a numeric suffix: see `store`.
@@ -12,10 +12,11 @@ from pathlib import Path
 
 from funker.backends.errors import DeployFailed, MissingResource, NameTaken
 from funker.backends.local.state import Record, StateDirectory
+from funker.backends.local.store import digest_file
 from funker.spec import Config, FunctionSpec, Secret, SpecError
 from funker.spec.content import Kind
 
-#: Valid secret names. Names with a numeric suffix, like `token.1`, are reserved for projects.
+#: Valid names of new secrets. Those with a number, like `token.1`, are reserved for projects.
 _NAME = re.compile(r"(?!.+\.\d+$)[A-Za-z0-9][A-Za-z0-9_.-]{0,63}")
 
 
@@ -67,19 +68,19 @@ def require(state: StateDirectory, spec: FunctionSpec) -> None:
 
 
 def list_names(state: StateDirectory, *, deployer_owned: bool = False) -> list[str]:
-    """Return the sorted names of user-created secrets: all, or only the deployer-owned ones."""
+    """Return the sorted names of the secrets: all, or only the deployer-owned ones."""
     with state.translate_errors():
         names = {path.name for path in state.contents("secret").glob("*")}
     return sorted(
         name
         for name in names
-        if _NAME.fullmatch(name)
+        if not name.startswith(".")
         and (not deployer_owned or _deployer_marker(state, name).name in names)
     )
 
 
 def read(state: StateDirectory, name: str) -> bytes | None:
-    """Return the value of a user-created secret, or None if it doesn't exist."""
+    """Return the value of a secret, or None if it doesn't exist."""
     if name not in list_names(state):
         return None
     with state.translate_errors():
@@ -98,7 +99,7 @@ def put(
     state: StateDirectory, name: str, value: bytes, *, replace: bool, deployer_owned: bool = False
 ) -> None:
     """Store a secret. Raises `NameTaken` or `SpecError`."""
-    if not _NAME.fullmatch(name):
+    if not (_NAME.fullmatch(name) or name in list_names(state)):
         hint = "Use letters, digits, -, _ and dots. Endings like .1 are reserved for projects."
         raise SpecError("secret", f'"{name}" isn\'t a valid name', hint=hint)
     file = state.contents("secret") / name
@@ -121,7 +122,8 @@ def remove(state: StateDirectory, name: str) -> None:
             hint="Redeploy the function without the secret first.",
         )
     with state.translate_errors():
-        for file in (_deployer_marker(state, name), state.contents("secret") / name):
+        secret = state.contents("secret") / name
+        for file in (_deployer_marker(state, name), secret, digest_file(secret)):
             file.unlink(missing_ok=True)
 
 

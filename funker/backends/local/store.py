@@ -67,11 +67,11 @@ class FileStore:
                 return name
             file = self._file(kind, name, labels)
             digest = labels.get(DIGEST_LABEL, "")
-            if file.exists() and (not digest or _digest_file(file).exists()):
+            if file.exists() and (not digest or digest_file(file).exists()):
                 return ""
             self._state.write(file, content)
             if digest:
-                self._state.write(_digest_file(file), digest)
+                self._state.write(digest_file(file), digest)
         return name
 
     def items(self, kind: Kind, label: str, value: str = "") -> list[Item]:
@@ -109,7 +109,7 @@ class FileStore:
                 ):
                     return  # the next operation has got the same name
                 file.unlink(missing_ok=True)
-                _digest_file(file).unlink(missing_ok=True)
+                digest_file(file).unlink(missing_ok=True)
 
     def references_text(self) -> str:
         """Return the text of all function files, including those written by newer releases."""
@@ -153,7 +153,7 @@ class FileStore:
     def _contents(self, kind: Kind, base_name: str) -> Iterator[Item]:
         for file in self._state.contents(kind).glob(f"{base_name}.*"):
             with contextlib.suppress(FileNotFoundError):  # no digest: not a project's file
-                digest = _digest_file(file).read_text()
+                digest = digest_file(file).read_text()
                 created = file.stat().st_mtime
                 owner, _, number = file.name.rpartition(".")
                 labels = {CONTENT_LABEL: owner, NUMBER_LABEL: number, DIGEST_LABEL: digest}
@@ -178,7 +178,8 @@ class FileStore:
         self._state.write(self._state.versions(function), text)
 
 
-def _digest_file(content: Path) -> Path:
+def digest_file(content: Path) -> Path:
+    """Return the file that marks a secret or config as a project's."""
     return content.with_name(f".{content.name}.digest")
 
 

@@ -17,7 +17,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 
 from funker.backends import restarts
 from funker.backends.errors import BackendError, MissingResource, NameTaken, Removed
-from funker.backends.labelled_store import Item
+from funker.backends.labelled_store import DIGEST_LABEL, SECRET_LABEL, Item
 from funker.backends.models import SecretChange
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service, Task
@@ -42,8 +42,6 @@ from funker.backends.swarm.temporary_service import (
 )
 from funker.backends.url_check import CheckedBackend
 
-#: Marks a secret of `funker secret`. The value is the name under which users refer to the secret.
-SECRET_LABEL = "funker.secret"  # noqa: S105
 #: Marks a secret that was set with a key for `funker.fleet`, not by an operator.
 _DEPLOYER_LABEL = "funker.secret.of-deployers"
 
@@ -83,11 +81,16 @@ def put(
     replace: bool,
     force: bool = False,
     deployer_owned: bool = False,
+    digest: str = "",
     url_backend: CheckedBackend | None = None,
 ) -> SecretChange:
     """Create or replace a secret. See `SecretStore.set_secret`."""
     old = managed_secrets(engine).get(name, []) if replace else []
-    labels = {SECRET_LABEL: name} | ({_DEPLOYER_LABEL: "true"} if deployer_owned else {})
+    # The other labels say which project the secret belongs to.
+    labels = {**(old[0].labels if old else {}), SECRET_LABEL: name}
+    labels.pop(_DEPLOYER_LABEL, None)
+    if deployer_owned:
+        labels[_DEPLOYER_LABEL] = "true"
     new_ids: set[str] = set()
     with engine.errors(), contextlib.ExitStack() as stack:
         if old:
@@ -111,6 +114,8 @@ def put(
             stack.enter_context(_with_incomplete_hint(engine, name, _ids(old), new_ids))
             _remove(engine, name, old)
             old = [staged]
+        if digest:
+            labels = labels | {DIGEST_LABEL: digest}
         final = _create(engine, name, value, labels)
         new_ids.add(final.id)
         renames = _edits(engine, old, final)

@@ -21,8 +21,6 @@ app = typer.Typer(
     no_args_is_help=True,
 )
 
-_PROJECT_HINT = "Change the file or the variable that it names there, and run `funker deploy`"
-
 
 # Extra arguments are rejected here, because the parser's error would print them.
 @app.command(context_settings={"allow_extra_args": True})
@@ -37,7 +35,7 @@ def create(
         typer.Option(
             "--replace",
             help="Replace an existing secret, if each function that uses it starts with the new "
-            "value. A project's secret changes with a deploy instead.",
+            "value.",
         ),
     ] = False,
     force: Annotated[
@@ -54,7 +52,7 @@ def create(
     from funker.cli.views.secret_users import (
         describe_change,
         old_value_warning,
-        project_secret_users,
+        project_secrets_called,
     )
     from funker.spec.content import LINE_BREAK_WARNING, has_stray_line_break
     from funker.spec.parse.text_files import read_bytes, read_stdin
@@ -78,19 +76,17 @@ def create(
     # A failed restart quotes the output of replicas, and only Funker's own runtime masks it.
     output.hide(distinct_parts([value.decode(errors="replace")], name=name))
     backend = backend_of(ctx)
-    created = backend.secrets()
-    unaffected = ", ".join(project_secret_users(name, backend.deployed().values(), created))
-    problem = f"the secret {name} of {unaffected} has its value from the project's funker.yaml"
-    if unaffected and replace and name not in created:
-        hint = f"{_PROJECT_HINT}. To create an unrelated secret, leave out `--replace`."
-        raise NameTaken(f"nothing was replaced: {problem}", hint=hint)
+    meant = project_secrets_called(name, backend.stored_contents("secret"))
+    if replace and meant and name not in backend.secrets():
+        raise NameTaken(
+            f"nothing was replaced: a project's secret {name} is called {' or '.join(meant)}",
+            hint="Use that name. To create an unrelated secret, leave out `--replace`.",
+        )
     with output.progress():
         change = backend.set_secret(name, value, replace=replace, force=force, url_check=url_check)
     output.note(describe_change(name, change))
     if change.outdated:
         output.warn(old_value_warning(name, change.outdated))
-    if unaffected:
-        output.warn(f"{problem}, and is unchanged. {_PROJECT_HINT}")
     if has_stray_line_break(value):
         output.warn(
             f"{LINE_BREAK_WARNING}. To store it without: "
@@ -145,7 +141,7 @@ def _value_as_argument(problem: str, name: str) -> UsageError:
 
 @app.command("ls")
 def list_secrets(ctx: typer.Context) -> None:
-    """List the names of the secrets made with `funker secret create`."""
+    """List the names of the secrets, including those from projects' files."""
     output.data("".join(f"{name}\n" for name in backend_of(ctx).secrets()))
 
 

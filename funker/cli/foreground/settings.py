@@ -43,7 +43,12 @@ def as_temporary(
         url_check=False,
         labels=config.labels | {TEMPORARY_LABEL: owner},
     )
-    return function._replace(config=config, settings={}, project="")
+    # Otherwise it would share the secrets of deployed functions that have the same value.
+    contents = {
+        key: content._replace(owner=f"{content.owner}-{_ENVIRONMENT}")
+        for key, content in function.contents.items()
+    }
+    return function._replace(config=config, settings={}, project="", contents=contents)
 
 
 def _without_swarm_settings(

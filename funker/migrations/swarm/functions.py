@@ -1,4 +1,4 @@
-"""Writes the omitted defaults into functions and their versions, and names old secrets.
+"""Writes the omitted defaults into functions and their versions, and converts secrets.
 
 A change of a service's labels restarts no replica.
 """
@@ -8,19 +8,34 @@ from __future__ import annotations
 import contextlib
 import json
 from collections.abc import Callable
+from functools import partial
+from typing import Any
 
 from funker.backends.errors import Removed
-from funker.backends.labelled_store import VERSION_LABEL, Item, item_name
+from funker.backends.labelled_store import (
+    CONTENT_LABEL,
+    SECRET_LABEL,
+    VERSION_LABEL,
+    Item,
+    VersionStore,
+    item_name,
+)
 from funker.backends.swarm.backend import Swarm
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service, ServiceSpec
-from funker.backends.swarm.function_secrets import SECRET_LABEL
 from funker.backends.swarm.services.function_services import Services
-from funker.backends.swarm.services.service_reader import isolation_of, labels_of, stack_of
+from funker.backends.swarm.services.service_reader import (
+    isolation_of,
+    labels_of,
+    mounted_names,
+    stack_of,
+)
 from funker.backends.swarm.services.store import SwarmStore
-from funker.migrations import canaries, defaults
+from funker.migrations import canaries, defaults, project_secrets
+from funker.migrations.project_secrets import LiveFunction
 from funker.migrations.swarm.controller import set_secret_labels
 from funker.spec.canary import is_canary
+from funker.spec.environments import PROJECT_LABEL
 from funker.spec.labels import IMAGE_LABEL
 
 #: Marks the copy that stands in for a version while its config is replaced, and has its name.
@@ -59,10 +74,36 @@ def _change_labels(
 
 
 def complete_versions(engine: Engine) -> None:
-    """Configs are immutable, and a version's name reserves its number. So a copy stands in."""
+    _rewrite_versions(engine, defaults.complete_holder)
+
+
+def take_live_secrets(engine: Engine) -> None:
+    """Make the secrets of projects ordinary ones, and give all versions those that are live."""
+    for secret in SwarmStore(engine).items("secret", CONTENT_LABEL):
+        if SECRET_LABEL not in secret.labels:
+            set_secret_labels(engine, secret, {**secret.labels, SECRET_LABEL: secret.name})
+    swarm = Swarm(engine)
+    revisions = swarm.stored_contents("secret")
+    functions = {
+        service["Spec"]["Name"]: LiveFunction(
+            labels_of(service).get(PROJECT_LABEL, ""), {*mounted_names(service, "Secret")}
+        )
+        for service in deployed_functions(engine)
+    }
+    for name, function in functions.items() if revisions else ():
+        versions = [each.to_json() for each in VersionStore(SwarmStore(engine)).history(name)]
+        names = project_secrets.replacements(function, versions, functions.values(), revisions)
+        _rewrite_versions(engine, partial(project_secrets.with_replacements, names=names), name)
+
+
+def _rewrite_versions(engine: Engine, change: Callable[[Any], Any], function: str = "") -> None:
+    """Change the JSON of a function's versions, by default of all.
+
+    Configs are immutable, and a version's name reserves its number. So a copy stands in.
+    """
     store = SwarmStore(engine)
-    for item in store.items("config", VERSION_LABEL):
-        if content := _completed(item):
+    for item in store.items("config", VERSION_LABEL, function):
+        if content := _changed(item, change):
             copy_name = item_name(item.name, ".copy")
             store.put("config", copy_name, content, {**item.labels, _COPY_LABEL: item.name})
             store.remove(item)
@@ -72,12 +113,12 @@ def complete_versions(engine: Engine) -> None:
         store.remove(copy)
 
 
-def _completed(version: Item) -> bytes:
+def _changed(version: Item, change: Callable[[Any], Any]) -> bytes:
     """Return the new content of a version's config, or nothing if it stays."""
     with contextlib.suppress(ValueError):  # edited by hand
         stored = json.loads(version.content)
-        if (completed := defaults.complete_holder(stored)) != stored:
-            return json.dumps(completed, separators=(",", ":")).encode()
+        if (changed := change(stored)) != stored:
+            return json.dumps(changed, separators=(",", ":")).encode()
     return b""
 
 

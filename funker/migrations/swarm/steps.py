@@ -21,6 +21,7 @@ STEPS = (
     Step(format=3, finish=functions.complete_canaries),
     Step(format=3, finish=functions.complete_versions),
     Step(format=3, finish=functions.name_secrets),
+    Step(format=3, finish=functions.take_live_secrets),
 )
 
 

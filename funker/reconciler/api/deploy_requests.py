@@ -89,12 +89,14 @@ class DeployPreview(Deploy):
     def authorized_config(self, fleet: FleetContext) -> FunctionConfig:
         fleet.require_preview_permission(self.by, self.project)
         deployed = fleet.functions()
+        # The secret of another preview's file may have a name that is meant for all previews.
+        of_projects = {secret.name for secret in fleet.backend.stored_contents("secret")}
         config = preview_permissions.authorize_preview(
             self.config,
             self.project,
             deployed=deployed,
             keys=fleet.backend.keys(),
-            secrets=fleet.backend.secrets(),
+            secrets={*fleet.backend.secrets()} - of_projects,
             domain=fleet.backend.preview_host(),
             now=time.time(),
         )

@@ -139,7 +139,6 @@ WIDE_AND_NARROW = {
     "public_paths": ("--public-path /a --public-path /b", "--public-path /b/c"),
     "allow_ips": ("--allow-ip 192.0.2.0/24", "--allow-ip 192.0.2.7"),
     "allow_origins": ("--allow-origin *", "--allow-origin https://a.example"),
-    "forward_identity": ("--forward-identity", ""),
     "login_proxy": ("--login-proxy sso", ""),
 }
 

@@ -63,35 +63,24 @@ def test_replace_says_whether_it_created_or_replaced_and_who_uses_the_secret(run
 
 
 @pytest.mark.parametrize(
-    ("project_name", "secret", "options", "name"),
+    ("project_name", "options", "name", "full_name"),
     [
-        ("shop", "api_key", [], "api_key"),
-        ("shop", "api_key", [], "shop_api_key"),
-        ("shop", "api_key", [], "shop_api_key.1"),
-        ("shop", "'source=api_key,target=/etc/token'", [], "token"),
-        ("my_shop", "'source=api_key,target=token'", ["--environment", "test"], "api_key"),
-        ("", "'source=api_key,target=token'", [], "api_key"),
+        ("shop", [], "api_key", "shop_api_key.1"),
+        ("shop", [], "shop_api_key", "shop_api_key.1"),
+        ("my_shop", ["--environment", "test"], "api_key", "my_shop-test_api_key.1"),
+        ("", [], "api_key", "api_key.1"),
+        ("", ["--environment", "test"], "api_key", "test_api_key.1"),
     ],
 )
-def test_replace_refuses_the_secret_of_a_project(
-    run_cli, fake_backend, project, project_name, secret, options, name
+def test_replace_needs_the_full_name_of_a_project_s_secret(
+    run_cli, fake_backend, project, project_name, options, name, full_name
 ):
-    text = PROJECT.replace("shop", f"'{project_name}'").replace("[api_key]", f"[{secret}]")
-    project.write_text(text)
+    project.write_text(PROJECT.replace("shop", f"'{project_name}'"))
     assert run_cli("deploy", "hook", *options)[0] == 0
     code, out, err = run_cli("secret", "create", name, "value", "--replace")
     assert (code, out, fake_backend.secrets()) == (2, "", [])
-    assert f"nothing was replaced: the secret {name} of hook" in err
-    assert "run `funker deploy`" in err
-
-
-def test_a_secret_with_the_name_of_a_project_s_secret_is_stored_with_a_warning(run_cli, project):
-    run_cli("deploy")
-    for options in ([], ["--replace"]):
-        code, _, err = run_cli("secret", "create", "api_key", "value", *options)
-        assert code == 0
-        assert "the secret api_key of hook, other has its value from the project's" in err
-    assert "warning" not in run_cli("secret", "create", "key", "value", "--replace")[2]
+    assert f"nothing was replaced: a project's secret {name} is called {full_name}" in err
+    assert run_cli("secret", "create", name, "value")[0] == 0
 
 
 @pytest.mark.parametrize(

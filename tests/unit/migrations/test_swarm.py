@@ -10,7 +10,7 @@ import pytest
 
 from funker.backends.errors import BackendError
 from funker.backends.installation_format import FORMAT, OtherFormat
-from funker.backends.labelled_store import VERSION_LABEL
+from funker.backends.labelled_store import CONTENT_LABEL, DIGEST_LABEL, NUMBER_LABEL, VERSION_LABEL
 from funker.backends.swarm import function_secrets
 from funker.backends.swarm.backend import Swarm
 from funker.backends.swarm.control_plane import saved_settings, stack
@@ -110,6 +110,35 @@ def test_everything_is_completed_and_no_task_template_changes(swarm):
     assert (secrets, stored) == (["token"], FORMAT)
     assert saved_settings.load(swarm.engine)["jobs"] == 1
     assert swarm.migrate() == []
+
+
+class SwarmWithProject(OldSwarm):
+    """`pay` runs the first revision of its project's secret, and a version names the second."""
+
+    def __init__(self):
+        super().__init__()
+        for number in (1, 2):
+            name = f"shop_db.{number}"
+            labels = {CONTENT_LABEL: "shop_db", NUMBER_LABEL: str(number), DIGEST_LABEL: "d"}
+            secret = {"ID": name, "Version": {"Index": number}, "CreatedAt": CREATED}
+            self.secrets.append(secret | {"Spec": {"Name": name, "Labels": labels}})
+            spec = SPARSE | {"name": "pay", "secrets": [{"source": name, "target": "db"}]}
+            content = json.dumps({"format": 1, "number": number, "at": 1.0, "spec": spec}).encode()
+            self.store.put("config", f"pay-version-{number}", content, {VERSION_LABEL: "pay"})
+        live = FunctionSpec(**SPARSE | {"name": "pay", "secrets": ["source=shop_db.1,target=db"]})
+        context = SwarmContext(networks={"funker": "n0"}, secrets={"shop_db.1": "shop_db.1"})
+        self.add(service_spec(live, context))
+
+
+def test_the_live_revision_of_a_project_s_secret_becomes_the_secret_of_all_versions():
+    with contextlib.closing(SwarmWithProject()) as swarm:
+        before = swarm.specs()["pay"]["TaskTemplate"]
+        swarm.migrate()
+        specs, versions, secrets, _ = swarm.result()
+    assert (specs["pay"]["TaskTemplate"], "shop_db.1" in secrets) == (before, True)
+    for number in (1, 2):
+        _, version = versions[f"pay-version-{number}"]
+        assert version["spec"]["secrets"] == [{"source": "shop_db.1", "target": "db"}]
 
 
 def test_until_the_new_controller_runs_data_is_only_added(swarm):

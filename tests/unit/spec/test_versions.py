@@ -147,3 +147,18 @@ def test_a_canary_keeps_the_subject_where_release_0_2_0_ignores_it():
     labels = canary.as_canary(spec(1), 0.2, about).labels
     assert canary.read_canary(labels).about == about
     assert json.loads(labels[canary.LABEL])["about"].keys() == {"by", "message", "commit"}
+
+
+@pytest.mark.parametrize(
+    ("field", "values"),
+    [
+        ("secrets", ["b", "a"]),
+        ("configs", ["b", "a"]),
+        ("mounts", ["source=b,target=/b", "source=a,target=/a"]),
+        ("constraints", ["node.role==worker", "node.labels.disk==ssd"]),
+        ("cap_add", ["NET_RAW", "CHOWN"]),
+    ],
+)
+def test_the_order_in_which_a_swarm_stores_a_list_makes_no_other_version(field, values):
+    assert is_same(spec(1, **{field: values}), spec(1, **{field: values[::-1]}))
+    assert not is_same(spec(1, **{field: values}), spec(1, **{field: values[:1]}))

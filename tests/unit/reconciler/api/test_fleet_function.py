@@ -91,6 +91,9 @@ class FakeBackend:
     def deployed_spec(self, name: str) -> FunctionSpec | None:
         return self.specs.get(name)
 
+    def stored_contents(self, _kind: str) -> list[object]:
+        return []
+
     def store_content(self, *_: object, **__: object) -> NoReturn:
         raise AssertionError("deployers have no contents")
 
