@@ -320,7 +320,7 @@ class Supervisor:
     def _environment(self, pool: Pool, record: Record, image: snapshot.Snapshot) -> dict[str, str]:
         is_candidate = pool.last_good not in ("", record.revision)
         runtime_variables = runtime_files.environment(
-            self._runtime.directory, image.interpreter, os.environ
+            self._runtime.directory, image.interpreter, image.directory, os.environ
         )
         function_variables = environment(record.spec)
         # Sandboxed calls can't write to their function's files anyway.

@@ -173,8 +173,10 @@ def _dockerfile(source: Source, runtime_tag: str) -> str:
         lines.append(_check_handler(source.runtime, path))
     if source.check:
         lines.append(f"RUN cd /app && {source.check}")
-    if source.command and source.needs_node:
-        lines.append(f"ENV PATH=$PATH:/app/{javascript_packages.PROGRAMS}")
+    if source.needs_node:
+        # The manager comes first, because a base image may have another version of Yarn.
+        first, last = javascript_packages.MANAGER_PROGRAMS, javascript_packages.PROGRAMS
+        lines.append(f"ENV PATH=/app/{first}:$PATH:/app/{last}")
     if variables := source.default_variables():
         lines.append("ENV " + " ".join(f"{name}={value}" for name, value in variables.items()))
     lines += [

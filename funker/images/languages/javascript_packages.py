@@ -4,7 +4,7 @@ The lock file determines the package manager and the package versions. In a work
 the lock file is at the root, and packages that only other members need aren't installed.
 
 yarn and pnpm are downloaded with `npm exec`, in the version that `packageManager` specifies or that
-matches the lock file.
+matches the lock file. A copy stays among the function's packages, for its commands.
 """
 
 from __future__ import annotations
@@ -22,6 +22,19 @@ from funker.images.languages.build_step import Packages, Step, Tree, is_within, 
 MODULES = "node_modules"
 #: The executables of the installed packages.
 PROGRAMS = f"{MODULES}/.bin"
+#: Has the function's Yarn or pnpm.
+_MANAGER = f"{MODULES}/.package-manager"
+MANAGER_PROGRAMS = f"{_MANAGER}/.bin"
+#: Without these, Yarn 2 or later would look for Plug'n'Play, write to the read-only source, or read
+#: settings that need the build's credentials.
+_BERRY_VARIABLES = {
+    "YARN_NODE_LINKER": "node-modules",
+    "YARN_INSTALL_STATE_PATH": "/dev/null",
+    "YARN_RC_FILENAME": ".yarnrc.unused.yml",
+    "YARN_ENABLE_TELEMETRY": "false",
+}
+#: Without it, pnpm would install the development packages before it runs a script.
+_PNPM_VARIABLES = {"pnpm_config_verify_deps_before_run": "false"}
 _BERRY = "@yarnpkg/cli-dist"
 _NPM_QUIET = "--no-audit --no-fund --no-update-notifier --loglevel=error"
 _NODE_LINKER = "export YARN_NODE_LINKER=node-modules"
@@ -71,20 +84,29 @@ def packages(tree: Tree, local: Sequence[str], *, for_build: bool = False) -> Pa
     tree = Tree(files, tree.function_dir)
     package = _package(tree, tree.function_dir)
     has_packages = dependency_names(tree) or (for_build and package.get("devDependencies"))
-    if not (has_packages or _is_workspace(tree, tree.function_dir)):
-        return Packages()
     top, lock = _lock(tree)
     manager = _manager(tree, top, lock)
+    needs_manager = manager.name != "npm" and bool(script_names(tree))
+    if not (has_packages or needs_manager or _is_workspace(tree, tree.function_dir)):
+        return Packages()
     ignored_locks = [
         name
         for name in (*_LOCKS, *_UNSUPPORTED_LOCKS)
         if join(top, name) in tree and name != lock and _LOCKS.get(name) != manager.name
     ]
     reads = None if _has_install_script(tree, top) else frozenset(_files_read(tree, local))
+    member = _member(tree, top)
+    command = _command(manager, lock=lock, member=member, for_build=for_build)
+    if manager.name != "npm" and not for_build:
+        command = f"{manager.locate()} && ({command}) && {_keep_manager(member or '.')}"
+    failure = "the dependencies in package.json can't be installed"
+    if manager.name == "pnpm" and not _requested_manager(_package(tree, top)):
+        # Several versions of pnpm write the same version of the lock file.
+        failure += f" with pnpm {manager.version}. If you use another, name it in `packageManager`"
     step = Step(
-        command=_command(manager, lock=lock, member=_member(tree, top), for_build=for_build),
+        command=command,
         manual_command=f"{manager.name} {'ci' if manager.name == 'npm' and lock else 'install'}",
-        failure="the dependencies in package.json can't be installed",
+        failure=failure,
         directory=top,
         inputs=reads,
         output_dir=MODULES,
@@ -112,6 +134,14 @@ def variables_for_scripts(tree: Tree) -> dict[str, str]:
     """Return the variables with which npm runs scripts although `devEngines` names other tools."""
     manifests = (tree.text(join(top, "package.json")) for top in tree.ancestors())
     return {"NPM_CONFIG_FORCE": "true"} if any('"devEngines"' in text for text in manifests) else {}
+
+
+def variables_for_manager(tree: Tree) -> Mapping[str, str]:
+    """Return the variables with which Yarn or pnpm runs scripts in a deployed function."""
+    manager = _manager(tree, *_lock(tree))
+    if manager.is_berry:
+        return _BERRY_VARIABLES
+    return _PNPM_VARIABLES if manager.name == "pnpm" else {}
 
 
 def filled_by_install(tree: Tree, local: Sequence[str], modules: Sequence[str]) -> list[str]:
@@ -150,21 +180,21 @@ def around_build(tree: Tree, *, keep_production: bool) -> tuple[list[str], list[
     up = "/".join(".." for _ in PurePosixPath(member).parts) or "."
     before = [f'export PATH="$PWD/{up}/{PROGRAMS}:$PATH"'] if member else []
     if manager.name != "npm":
-        find = manager.run(f"sh -c 'command -v {manager.name}'")
-        before += [f'manager="$({find})"', 'export PATH="${manager%/*}:$PATH"']
+        before += [manager.locate(), 'export PATH="${manager%/*}:$PATH"']
     if manager.is_berry:
         before.append(_NODE_LINKER)
     if not keep_production:
         return before, [f"rm -rf {MODULES} {up}/{MODULES}"]
+    keep = [] if manager.name == "npm" else [_keep_manager(".")]
     if manager.name == "npm":
         member_filter = f" --workspace={shlex.quote(member)}" if member else ""
         prune = f"npm prune --omit=dev --no-save --ignore-scripts {_NPM_QUIET}{member_filter}"
     elif manager.name == "pnpm":
         if _is_workspace(tree, top):  # `pnpm prune` doesn't support workspaces
-            return before, []
+            return before, keep
         prune = "CI=true pnpm prune --prod --config.ignore-scripts=true"
     elif _has_install_script(tree, top):  # Yarn would undo it, or repeat it without its tools
-        return before, []
+        return before, keep
     elif manager.is_berry:
         prune = _focus(manager, member)
     else:
@@ -173,7 +203,13 @@ def around_build(tree: Tree, *, keep_production: bool) -> tuple[list[str], list[
         before.insert(0, 'started="$(mktemp)"')
         edited = f'edited="$({_FIND_PACKAGE_FILES} -cnewer "$started" -print)"'
         prune = f'if {edited} && [ -z "$edited" ]; then {install}; fi && rm "$started"'
-    return before, [f"cd {up}", prune]
+    return before, [f"(cd {up} && {prune})", *keep]
+
+
+def _keep_manager(function_dir: str) -> str:
+    """Return the command that copies what `_Manager.locate` has found, with its dependencies."""
+    modules, copy = (shlex.quote(f"{function_dir}/{path}") for path in (MODULES, _MANAGER))
+    return f'mkdir -p {modules} && rm -rf {copy} && cp -a "${{manager%/.bin/*}}" {copy}'
 
 
 class _Manager(NamedTuple):
@@ -190,6 +226,11 @@ class _Manager(NamedTuple):
     def is_berry(self) -> bool:
         """Whether this is Yarn 2 or later."""
         return self.name == "yarn" and self.major > 1
+
+    def locate(self) -> str:
+        """Return a command that downloads pnpm or Yarn, and sets `$manager` to its path."""
+        find = self.run(f"sh -c 'command -v {self.name}'")
+        return f'manager="$({find})"'
 
     def run(self, command: str) -> str:
         """Return a command that runs `command` with pnpm or Yarn, which `npm exec` downloads."""

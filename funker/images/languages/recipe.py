@@ -83,13 +83,10 @@ def _with_program(
 
 
 def _without_launchers(command: tuple[str, ...], tree: Tree) -> tuple[str, ...]:
-    """Rewrite `yarn start` and `uv run app`, because only the build has those package managers."""
-    rewrites = {}
-    if scripts := "|".join(map(re.escape, javascript_packages.script_names(tree))):
-        rewrites[rf"(?:yarn|pnpm) (?:run )?({scripts})(?![^\s;&|])"] = r"npm run \2 --"
-    if not tree.text(tree.function_path(python_packages.REQUIREMENTS)).strip():
-        rewrites[r"uv run (?=\S+\.py\b)"] = "python3 "
-        rewrites[f"{python_packages.LAUNCHER_PATTERN}(?!-)"] = ""
+    """Rewrite `uv run app` and `poetry run app`, because only the build has these tools."""
+    if tree.text(tree.function_path(python_packages.REQUIREMENTS)).strip():
+        return command
+    rewrites = {r"uv run (?=\S+\.py\b)": "python3 ", f"{python_packages.LAUNCHER_PATTERN}(?!-)": ""}
     is_shell = programs.is_shell_line(command) and len(command) > 2
     text = command[2] if is_shell else shlex.join(command)
     start = r"(^|[;&|]\s*|\bexec )" if is_shell else "(^)"
@@ -128,6 +125,9 @@ def _with_javascript(
     )
     if recipe.needs_node and recipe.command:
         variables = {**recipe.variables, **javascript_packages.variables_for_scripts(tree)}
+        recipe = replace(recipe, variables=variables)
+    if packages.step:
+        variables = {**recipe.variables, **javascript_packages.variables_for_manager(tree)}
         recipe = replace(recipe, variables=variables)
     if options.command:
         return replace(recipe, build_command=build_command.plan(tree, options, packages.step))

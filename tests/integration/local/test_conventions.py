@@ -32,10 +32,31 @@ def new_project(machine, tool, scripts):
     return source
 
 
+def with_manager_in_commands(source, fixture, scripts):
+    """Write an app whose server, release command and `start` script run Yarn or pnpm."""
+    tool = "pnpm" if "pnpm" in fixture else "yarn"
+    shutil.copytree(PACKAGES / fixture, source, ignore=shutil.ignore_patterns("handler.*"))
+    manifest = json.loads((source / "package.json").read_text())
+    migrate = "node -p \"require('ms') && 'migr' + 'ated'\""
+    own = {"start": f"{tool} run serve", "serve": "node index.mjs", "migrate": migrate}
+    manifest["scripts"] = own | scripts
+    procfile = f"web: {tool} start\nrelease: {tool} migrate\n"
+    write(source, {"package.json": manifest, "index.mjs": NODE_SERVER, "Procfile": procfile})
+    return source
+
+
 @pytest.mark.parametrize("scripts", [{}, {"postinstall": USES_TOOL}], ids=["plain", "built"])
 @pytest.mark.parametrize("tool", ["npm", "pnpm", "yarn"])
 def test_a_new_node_project_runs_in_production_mode(shared_machine, tool, scripts):
     shared_machine.funker.ok("deploy", new_project(shared_machine, tool, scripts))
+    assert shared_machine.funker.ok("call", "shop").stdout == "production 1"
+
+
+@pytest.mark.parametrize("scripts", [{}, {"build": USES_TOOL}], ids=["plain", "built"])
+@pytest.mark.parametrize("fixture", ["new-pnpm", "pnpm", "new-yarn", "yarn-3", "yarn"])
+def test_each_command_of_an_app_has_its_package_manager(shared_machine, fixture, scripts):
+    source = with_manager_in_commands(shared_machine.sources / "shop", fixture, scripts)
+    assert "migrated" in shared_machine.funker.ok("deploy", source).stderr
     assert shared_machine.funker.ok("call", "shop").stdout == "production 1"
 
 

@@ -31,7 +31,7 @@ def run_python(
     With `is_writable`, the process runs in a copy of the files. `launcher` starts it.
     """
     image = snapshot.load(state, digest)
-    runtime = runtime_files.subprocess_environment(state, image.interpreter)
+    runtime = runtime_files.subprocess_environment(state, image.interpreter, image.directory)
     # The output goes to a file, because a subprocess that stays behind would keep a pipe open.
     with temporary_directory("funker-run-") as home, tempfile.TemporaryFile() as output:
         try:

@@ -23,7 +23,7 @@ import zmq
 from funker.backends.errors import NoController
 from funker.backends.local.process import remove_tree
 from funker.backends.local.state import StateDirectory
-from funker.images.languages.javascript_packages import PROGRAMS
+from funker.images.languages.javascript_packages import MANAGER_PROGRAMS, PROGRAMS
 from funker.images.runtime import runtime_files, runtime_paths, runtime_version
 
 #: The user's environment variables that replicas inherit. A container would have its own.
@@ -102,13 +102,15 @@ def _copy_module(source: Path, content: bytes, target: Path) -> None:
         shutil.copyfile(cache_from_source(str(source)), cache_from_source(str(target)))
 
 
-def environment(runtime: Path, interpreter: str, environ: Mapping[str, str]) -> dict[str, str]:
+def environment(
+    runtime: Path, interpreter: str, directory: Path, environ: Mapping[str, str]
+) -> dict[str, str]:
+    """Return the variables of a replica. `directory` has the function's files."""
     inherited = {name: environ[name] for name in _INHERITED_VARIABLES if name in environ}
     # As in an image, programs in the function's virtual environment come first.
     # The last entry is relative, because each replica may have its own copy of the files.
-    path = os.pathsep.join(
-        [str(Path(interpreter).parent), inherited.get("PATH", os.defpath), PROGRAMS]
-    )
+    first = (Path(interpreter).parent, directory / MANAGER_PROGRAMS)
+    path = os.pathsep.join([*map(str, first), inherited.get("PATH", os.defpath), PROGRAMS])
     return {
         **inherited,
         "PATH": path,
@@ -120,9 +122,11 @@ def environment(runtime: Path, interpreter: str, environ: Mapping[str, str]) -> 
     }
 
 
-def subprocess_environment(state: StateDirectory, interpreter: str) -> dict[str, str]:
+def subprocess_environment(
+    state: StateDirectory, interpreter: str, directory: Path
+) -> dict[str, str]:
     """Return the variables of a process that uses a function's packages, but isn't a replica."""
-    variables = environment(_controller_runtime(state), interpreter, os.environ)
+    variables = environment(_controller_runtime(state), interpreter, directory, os.environ)
     del variables["PYTHONPATH"]
     return variables
 

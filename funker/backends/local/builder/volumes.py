@@ -78,7 +78,7 @@ def warnings(state: StateDirectory, spec: FunctionSpec, image: Snapshot) -> list
         output = subprocess.check_output(
             command(spec, image, []),
             cwd=image.directory,
-            env=runtime_files.subprocess_environment(state, image.interpreter)
+            env=runtime_files.subprocess_environment(state, image.interpreter, image.directory)
             | variables(state, spec),
         )
     except (OSError, subprocess.CalledProcessError) as error:

@@ -104,7 +104,7 @@ def start_command(
     """
     digest = spec.image.rpartition("sha256:")[2]
     image = snapshot.load(state, digest)
-    variables = runtime_files.subprocess_environment(state, image.interpreter)
+    variables = runtime_files.subprocess_environment(state, image.interpreter, image.directory)
     variables |= {**image.variables, "HOME": str(scratch), "TMPDIR": str(scratch)}
     variables |= function_secrets.one_off_variables(state, spec) | environment(spec)
     variables |= {**volumes.variables(state, spec), **overrides}

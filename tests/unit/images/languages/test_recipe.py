@@ -138,9 +138,7 @@ def test_a_package_json_is_installed_or_named_in_a_warning(read, files, command,
 @pytest.mark.parametrize(
     ("files", "command", "expected"),
     [
-        (PACKAGE, "yarn start -p 1", "npm run start -- -p 1"),
-        (PACKAGE, "sh -c 'exec pnpm run start'", "sh -c 'exec npm run start --'"),
-        (PACKAGE, "yarn started", "yarn started"),
+        (PACKAGE, "yarn start -p 1", "yarn start -p 1"),
         (PROJECT, "uv run fastapi run", "fastapi run"),
         (PROJECT, "uv run app.py", "python3 app.py"),
         (PROJECT, "sh -c 'cd a && poetry run serve'", "sh -c 'cd a && serve'"),
