@@ -134,7 +134,7 @@ class NodeImage(NamedTuple):
 
     @property
     def major(self) -> int:
-        return int(self.name.partition(":")[2].partition("-")[0])
+        return int(self.name.rpartition(":")[2].partition("-")[0])
 
 
 def plan_runtime(
