@@ -145,6 +145,7 @@ def test_a_function_in_javascript_is_built_on_a_layer_of_its_own(tmp_path):
         f"FROM {NODE.tag}",
         "COPY --from=tools /app/ /app/",
         "COPY app/ /app/",
+        "ENV PATH=/app/node_modules/.package-manager/.bin:$PATH:/app/node_modules/.bin",
         "ENV NODE_ENV=production",
         "USER 10001:10001",
     ]
