@@ -81,7 +81,7 @@ class LocalRig:
             bare = read_source(PROGRAMS, name="bare")
             self._python = python_with(bare, environ=own)
             self._bare = runtime_files.environment(
-                runtime_files.install(self._state).directory, self._python, own
+                runtime_files.install(self._state).directory, self._python, PROGRAMS, own
             )
             self._transport = stack.enter_context(self._backend.transport())
             self._cleanup = stack.pop_all()
