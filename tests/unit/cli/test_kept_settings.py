@@ -181,6 +181,8 @@ def test_keep_adds_to_a_repeatable_setting_like_a_second_flag(shop: Function, op
     if option in FOR_WEB_APPS:
         kind = "--port 80"
         shop.origin = ["--image", "nginx"]
+    if option in ("build_arg", "build_secret"):
+        Path(shop.origin[0], "Dockerfile").write_text("FROM funker-python\n")
     first, second = (f"{kind} {row.flag} {shlex.quote(value)}" for value in values)
     shop.deploy(second if row.is_replaced_by_keep else f"{first} {second}")
     expected = shop.spec
