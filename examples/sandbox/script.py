@@ -23,6 +23,9 @@ _OWN_MODULES = [file.stem for file in Path(__file__).parent.glob("*.py")]
 _TRACEBACK_FRAMES = 5
 _BUFFERED_FILE_TYPES = {io.TextIOWrapper, io.BufferedWriter, io.BufferedRandom}
 
+# The first use imports further modules, which fails once the code has opened too many files.
+traceback.format_exception_only(OSError())
+
 
 def run(code: str, directory: Path) -> dict[str, str]:
     """Return the `value` of the last expression and the `error`, if there are any."""

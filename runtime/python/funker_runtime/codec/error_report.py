@@ -112,9 +112,14 @@ def missing_package(text: str, directory: str) -> str:
 
 def _traceback(error: BaseException) -> str:
     try:
-        import traceback  # takes 4 ms, and most replicas never need it
-    except (OSError, MemoryError):
+        return _format_traceback(error)
+    except (OSError, MemoryError):  # formatting imports modules, and reads source files
         return ""  # the handler has exhausted descriptors or memory
+
+
+def _format_traceback(error: BaseException) -> str:
+    import traceback  # takes 4 ms, and most replicas never need it
+
     frames = traceback.extract_tb(error.__traceback__)
     # Omit frames of the runtime and of the import system. (pathlib takes 5 ms to import.)
     runtime = os.path.dirname(os.path.dirname(__file__))  # noqa: PTH120

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -59,3 +61,17 @@ def test_an_error_of_a_nested_call_names_the_function_that_failed(
     error: Exception, message: str
 ) -> None:
     assert describe(error)["message"] == message
+
+
+def test_an_error_is_described_after_the_handler_has_exhausted_its_descriptors() -> None:
+    program = """
+import resource, traceback
+from funker_runtime.codec.error_report import describe
+resource.setrlimit(resource.RLIMIT_NOFILE, (3, 3))
+try:
+    open("/dev/null")
+except OSError as error:
+    print(describe(error)["message"])
+"""
+    output = subprocess.check_output([sys.executable, "-c", program], text=True)
+    assert "Too many open files" in output
