@@ -78,4 +78,4 @@ def test_an_automatic_rollback_keeps_the_narrower_access(stack, engine, funker):
         note = "Rolled back: the narrower access stays, without `--public`"
         until(lambda: note in funker.ok("ls").stderr, "the rollback")
         app.until_settled(1, is_wide=False)
-    assert funker.ok("inspect", app.name, "--json").json["networks"] == ["funker-private"]
+    assert funker.ok("inspect", app.name, "--json").json[0]["networks"] == ["funker-private"]
