@@ -269,7 +269,7 @@ def test_up_changes_nothing_after_stack_deploy(engine: Engine, funker: Funker) -
     created = specs(engine)
     settings = created["funker_reconciler"]["TaskTemplate"]["ContainerSpec"]
     funker.ok("down", "-y")
-    assert funker.ok("keys", "init").stdout.count("created the secret") == 4
+    assert funker.ok("keys", "init").stdout.count("created the secret") == 5
     subprocess.run(
         ["docker", "stack", "deploy", "-c", "compose.yaml", "funker"],
         cwd=ROOT,
