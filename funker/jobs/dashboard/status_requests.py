@@ -128,8 +128,9 @@ class Function(DashboardRequest):
                 **_series(rollups, starts),
                 "replicas": _replica_series(snapshot.functions[name], changes, starts),
             },
-            "paths": _paths(rollups),
-            "failing_path": _failing_path(snapshot.functions[name], recent_rollups),
+            # Paths come from all callers, and can contain their data.
+            "paths": _paths(rollups if viewer.can_see(FLEET) else ()),
+            "failing_path": "",
             "refusals": snapshot.functions[name].refusals,
             "spent": spent,
             "callers": [*filter(can_see, snapshot.callers(name))],
@@ -142,6 +143,7 @@ class Function(DashboardRequest):
             ),
         }
         if viewer.can_see(FLEET):
+            details["failing_path"] = _failing_path(snapshot.functions[name], recent_rollups)
             tasks = info["config"].get("tasks", ()) if info else ()
             details["replicas"] = list_replicas(tasks, snapshot.functions[name])
         if is_adopted:

@@ -29,7 +29,7 @@ GRANTS = {
 
 
 class Shop(Gateway):
-    """A function whose only call, which is Ada's, has printed and raised the secret."""
+    """A function whose only call, which is Ada's, has the secret in its path, output and error."""
 
     def __init__(self, machine):
         super().__init__(machine)
@@ -39,7 +39,7 @@ class Shop(Gateway):
             key = create_key(machine.backend, name, call=grants, serve=[])
             self.tokens[name] = key.token
             (machine.sources / f"{name}.key").write_text(key.file)
-        response = self.request("/function/shop?way=raise", token=self.tokens["ada"])
+        response = self.request(f"/function/shop/{SECRET}?way=raise", token=self.tokens["ada"])
         self.call_id = re.search(r"x-call-id: (\S+)", response)[1]
         until(lambda: SECRET in self.send("admin", JOBS, do="calls"))
         until(lambda: SECRET in self.send("admin", DASHBOARD_FUNCTION, do="functions"))
