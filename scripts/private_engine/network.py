@@ -14,8 +14,8 @@ from private_engine.commands import run, works
 from private_engine.errors import LabError
 from private_engine.state import Lab, Node
 
-#: The start of Docker's default pool, and the default subnet of the network `funker`.
-OVERLAY_SUBNETS = ("10.0.0.0/16", "10.213.0.0/16")
+#: The start of Docker's default pool, and the default subnets of Funker's networks.
+OVERLAY_SUBNETS = ("10.0.0.0/16", "10.212.0.0/15")
 IP_FORWARD = Path("/proc/sys/net/ipv4/ip_forward")
 #: The value of ip_forward before the machine's first lab. In /run, because a reboot resets both.
 IP_FORWARD_BEFORE = Path("/run/funker-lab/ip_forward")
