@@ -21,6 +21,7 @@ call_body         request bodies from arguments, and formatting of response bodi
 call_history      queries for call records
 selection         resolves names and directories to functions and their settings
 copy_prompt       asks what a copy gets of production, and writes its entry
+environment_guard refuses a name of production while FUNKER_ENVIRONMENT is set
 projects          finds the project and its deployed functions
 deploy_all        parallel deploys and dry runs of several functions
 sign_in           keys and codes that sign a browser in

@@ -11,6 +11,7 @@ import typer
 
 from funker import __version__
 from funker.cli import output
+from funker.cli.environment_guard import require_unambiguous
 from funker.cli.function_options import expand_options
 from funker.cli.help.examples import EXAMPLES
 from funker.cli.help.formatting import Command, Group, RootGroup
@@ -96,7 +97,9 @@ GLOBAL_OPTIONS = {"--backend": True, "--context": True, "--debug": False}
 class _Command(Command):
     def invoke(self, ctx: Any) -> Any:
         session: Session = ctx.obj
-        session.needs_same_release = ctx.command_path.partition(" ")[2] not in FOR_ANY_RELEASE
+        command = ctx.command_path.partition(" ")[2]
+        session.needs_same_release = command not in FOR_ANY_RELEASE
+        require_unambiguous(session, command, ctx.params)
         return super().invoke(ctx)
 
 

@@ -126,9 +126,14 @@ class Session:
         is_local = self.backend_name() is BackendName.LOCAL
         return paths.router_endpoint(self.state_directory) if is_local else ""
 
+    @property
+    def has_selection(self) -> bool:
+        """Whether a backend or a context has been selected."""
+        return self._context is not None or self._backend_name is not None
+
     def prefer_context(self, context: str) -> None:
         """Use this Docker context, unless the user has selected a backend or a context."""
-        if context and self._context is None and self._backend_name is None:
+        if context and not self.has_selection:
             self._context = context
             self._backend_name = BackendName.SWARM
 

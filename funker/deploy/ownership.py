@@ -1,8 +1,8 @@
 """Decides whether a deploy may replace an existing function. Pure.
 
 A function's owner is the project and environment that deployed it, as recorded in its labels.
-A deploy replaces another owner's function only if the user names the function. A preview never
-does.
+A deploy replaces another project's function only if the user names the function. It never replaces
+the function of another environment, whose data it would get. A preview replaces only its own.
 """
 
 from __future__ import annotations
@@ -67,7 +67,7 @@ def require_replaceable(
         raise NameTaken(f"{new.name} belongs to {owner_label}", hint=hint)
     if is_same_owner or (owner == NO_OWNER and _may_take_over(current, new, claimant)):
         return ()
-    if not is_named:
+    if not is_named or _is_other_environment(owner, claimant):
         raise _refusal(new, owner, claimant)
     if NO_OWNER in (owner, claimant):
         return ()
@@ -78,6 +78,12 @@ def command_by_name(spec: FunctionSpec) -> str:
     """Return the command that deploys the function by its name."""
     environment = owner_of(spec.labels).environment
     return f"funker deploy {spec.name}" + (f" --environment {environment}" if environment else "")
+
+
+def _is_other_environment(owner: Owner, claimant: Owner) -> bool:
+    """Whether the two may be different environments of one project."""
+    may_be_same_project = claimant != NO_OWNER and owner.project in ("", claimant.project)
+    return may_be_same_project and owner.environment != claimant.environment
 
 
 def _may_take_over(current: FunctionSpec, new: FunctionSpec, claimant: Owner) -> bool:
@@ -110,6 +116,11 @@ def _refusal(new: FunctionSpec, owner: Owner, claimant: Owner) -> NameTaken:
         advice = "Choose another name or another `suffix`"
     else:
         advice = f"Give the environment {claimant.environment} a `suffix` or a `context`"
+    if _is_other_environment(owner, claimant):
+        alternative = (
+            f"If the function should move with all its data, run `funker rm {new.name}` first"
+        )
+        return NameTaken(problem, hint=f"{advice}. {alternative}.")
     return NameTaken(
         problem, hint=f"{advice}, or take the function over: `{command_by_name(new)}`."
     )

@@ -121,9 +121,9 @@ def rollback(
     doesn't bring back code that was rolled back.
     """
     session: Session = ctx.obj
-    # The variables for these options are meant for deploys, and don't change what a name means.
-    is_typed = any(_is_typed(ctx, option) for option in ("file", "environment"))
-    project = _project(session, file, environment) if name is None or is_typed else None
+    # FUNKER_FILE alone doesn't change what a name means, because the project may not have it.
+    needs_project = name is None or environment or _is_typed(ctx, "file")
+    project = _project(session, file, environment) if needs_project else None
     command = ["funker", "rollback"]
     if project and project.context:  # the name alone would refer to another swarm
         command += ["--file", str(project.path), "--environment", environment or ""]

@@ -222,7 +222,7 @@ def test_the_logs_of_an_environment(run_cli, shop, fake_backend, monkeypatch):
     assert run_cli("logs", "add", "--environment", "staging")[1] == "add-staging 2\n"
     monkeypatch.setenv("FUNKER_ENVIRONMENT", "staging")
     assert run_cli("logs")[1] == "add-staging 2\n"
-    assert run_cli("logs", "add")[1] == "add 1\nadd 3\n"
+    assert "Write add-staging" in run_cli("logs", "add")[2]
 
 
 def test_following_a_project_does_not_wait_for_a_silent_function(

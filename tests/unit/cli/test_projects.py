@@ -587,7 +587,7 @@ functions:"""
         (("--environment", "staging"), ("--environment", "live"), "live a `suffix` or a `context`"),
     ],
 )
-def test_an_environment_replaces_another_one_s_function_only_by_name(
+def test_an_environment_replaces_another_one_s_function_only_after_its_removal(
     run_cli, shop, project_name, first, second, hint
 ):
     edit_project_file("name: shop\nfunctions:", project_name + STAGES)
@@ -596,8 +596,11 @@ def test_an_environment_replaces_another_one_s_function_only_by_name(
     for flags in ((), ("--dry-run",), ("--prune",) if project_name else ()):
         code, _, err = run_cli("deploy", *second, *flags)
         assert (code, hint in err) == (2, True), err
+    if project_name or second:  # otherwise the deploy has no owner, like one by flags
+        code, _, err = run_cli("deploy", "thumb", *second)
+        assert (code, hint in err, "`funker rm thumb`" in err) == (2, True, True), err
     assert shop.deployed() == before
-    assert run_cli("deploy", "thumb", "resize", *second)[0] == 0
+    assert run_cli("rm", "-y", "thumb", "resize")[0] == 0
     assert run_cli("deploy", *second)[0] == 0
     assert shop.deployed()["thumb"].timeout == 5
 
@@ -606,10 +609,47 @@ def test_the_environment_variable_doesn_t_replace_production_either(run_cli, sho
     edit_project_file("functions:", STAGES)
     run_cli("deploy")
     monkeypatch.setenv("FUNKER_ENVIRONMENT", "staging")
-    assert "thumb belongs to the project shop" in run_cli("deploy")[2]
-    assert "now belongs to the environment staging" in run_cli("deploy", "thumb", "--dry-run")[2]
+    for names in ((), ("thumb",)):
+        assert "thumb belongs to the project shop" in run_cli("deploy", *names)[2]
     assert shop.deployed()["thumb"].env == {}
-    assert "and now belongs to the environment staging" in run_cli("deploy", "thumb")[2]
+
+
+@pytest.mark.parametrize(
+    ("environment", "words", "remedy"),
+    [
+        ("test", "rm -y thumb", "Write thumb-test"),
+        ("test", "exec thumb -- true", "Write thumb-test"),
+        ("test", "call thumb", "Write thumb-test"),
+        ("test", "submit thumb", "Write thumb-test"),
+        ("test", "scale thumb=0", "Write thumb-test"),
+        ("test", "restart resize thumb", "Write thumb-test, resize-test"),
+        ("test", "jobs rm --function thumb", "Write thumb-test"),
+        ("test", "publish order.created", "Add `--environment test`"),
+        ("far", "rm -y thumb", "Add `--context elsewhere`"),
+        ("far", "publish order.created", "Add `--context elsewhere`"),
+    ],
+)
+def test_the_environment_variable_keeps_other_commands_from_production(
+    run_cli, shop, monkeypatch, environment, words, remedy
+):
+    edit_project_file("functions:", STAGES.replace("live: {}", "far: {context: elsewhere}"))
+    run_cli("deploy")
+    before = shop.deployed()
+    monkeypatch.setenv("FUNKER_ENVIRONMENT", environment)
+    code, _, err = run_cli(*words.split())
+    assert (code, remedy in err, shop.deployed()) == (2, True, before), err
+
+
+def test_the_environment_variable_allows_the_names_that_the_environment_has(
+    run_cli, shop, monkeypatch
+):
+    edit_project_file("functions:", STAGES)
+    run_cli("deploy")
+    run_cli("deploy", "--environment", "test")
+    for environment, name in (("test", "thumb-test"), ("live", "thumb")):
+        monkeypatch.setenv("FUNKER_ENVIRONMENT", environment)
+        assert run_cli("rm", "-y", name)[0] == 0
+    assert {*shop.deployed()} & {"thumb", "thumb-test"} == set()
 
 
 def test_a_suffix_doesn_t_reach_a_function_of_production(run_cli, shop):

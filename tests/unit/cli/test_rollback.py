@@ -100,10 +100,13 @@ def test_environments_are_rolled_back_separately(deploy, running, ok, monkeypatc
         deploy("--environment", "test", a=n)
     ok("rollback")
     assert running() == {"a": 2, "a_test": 3}
+    deploy("--environment", "test", a=4)
     ok("rollback", "a", "--environment", "test")
     monkeypatch.setenv("FUNKER_ENVIRONMENT", "test")
     ok("rollback")
+    ok("rollback", "a")
     assert running() == {"a": 2, "a_test": 1}
+    monkeypatch.delenv("FUNKER_ENVIRONMENT")
     ok("rollback", "a")
     assert running() == {"a": 1, "a_test": 1}
 
