@@ -95,7 +95,7 @@ OTHERS = {
 #: Steps of a Dockerfile for the programs on a swarm.
 PROXIES = (
     "RUN apt-get update && apt-get install -y --no-install-recommends"
-    " haproxy python3-httptools python3-uvicorn python3-uvloop python3-websockets wrk"
+    " haproxy wrk && python3 -m pip install httptools uvicorn uvloop websockets"
 )
 PORT = 3000
 

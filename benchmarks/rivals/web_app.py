@@ -19,7 +19,7 @@ from funker.spec.policies.scale_policy import ScalePolicy
 MIN_RATE_RATIO = 1.0
 PORT = 3000
 EXPECTED = "Hello, World!"
-INSTALL = f"{containers.INSTALL_WRK} curl python3-httptools python3-uvicorn python3-uvloop"
+INSTALL = f"{containers.INSTALL_WRK} curl && python3 -m pip install httptools uvicorn uvloop"
 
 FUNKER = Contender(
     "Funker",

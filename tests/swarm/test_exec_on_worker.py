@@ -140,7 +140,7 @@ def test_a_command_runs_nowhere_else_while_its_node_takes_no_tasks(cli, nodes):
 def test_an_image_of_a_web_server_needs_no_python_of_its_own(cli, cluster, tmp_path):
     (tmp_path / "Dockerfile").write_text(
         f"FROM {cluster.env['FUNKER_BASE']}\n"
-        "RUN mv /usr/bin/python3 /usr/bin/server\n"
+        "RUN mv /usr/local/bin/python3 /usr/local/bin/server\n"
         'CMD ["server", "-m", "http.server", "8000"]\n'
     )
     cli.ok("deploy", tmp_path, "web", "--port=8000", *ON_WORKER, timeout=600)

@@ -53,8 +53,9 @@ CMD ["nginx", "-g", "daemon off;"]
 #: Its program may use ports below 1024, like the official image of Caddy.
 SLOW = f"""\
 FROM {BASE}
-RUN cp /usr/bin/python3 /usr/bin/server && python3 -c 'import os, struct; os.setxattr( \
-    "/usr/bin/server", "security.capability", struct.pack("<5I", 0x2000001, 1 << 10, 0, 0, 0))'
+RUN cp /usr/local/bin/python3 /usr/local/bin/server && python3 -c 'import os, struct; os.setxattr( \
+    "/usr/local/bin/server", "security.capability", \
+    struct.pack("<5I", 0x2000001, 1 << 10, 0, 0, 0))'
 COPY server.py /srv/
 WORKDIR /srv
 CMD ["server", "server.py"]

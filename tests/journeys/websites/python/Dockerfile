@@ -1,7 +1,6 @@
 ARG BASE
 FROM ${BASE}
-RUN apt-get update \
- && apt-get install -y --no-install-recommends python3-starlette python3-uvicorn python3-websockets
+RUN python3 -m pip install --no-cache-dir starlette uvicorn websockets
 WORKDIR /shop
 COPY . .
 EXPOSE 3000
