@@ -30,6 +30,8 @@ from typing import Annotated, Literal
 PYDANTIC = "from pydantic import BaseModel, Field, create_model\n"
 #: As a literal of both languages. It has what each of the documents has to escape or can't hold.
 ODD_TEXT = r'"a \"quote\" \\ {x} \u0000 \ud800 \u2028 \r \u001b[0m é\n# TYPE x gauge"'
+#: Python doesn't compile a docstring with a lone surrogate.
+ODD_DOCSTRING = ODD_TEXT.replace(r"\ud800", "")
 INVALID = "isn't valid in its JSON schema"
 
 
@@ -66,7 +68,7 @@ CHAIN = "M = int\nfor n in range(25): M = create_model(f'M{n}', a=(list[list[M]]
 #: The file that BROKEN names exists once all are deployed.
 FUNCTIONS = {
     "ordinary": plain("city: str", body="'Tells the weather.'"),
-    "odd-docstring": plain(f"x={ODD_TEXT}, y: Literal[{ODD_TEXT}] = 1", body=ODD_TEXT),
+    "odd-docstring": plain(f"x={ODD_TEXT}, y: Literal[{ODD_TEXT}] = 1", body=ODD_DOCSTRING),
     "emoji-docstring": plain("x: int", body=repr("🙂" * 3000)),
     "infinite": plain("x: Literal[1e999, 1.5] = 1e999, y: Literal[1" + "0" * 400 + "] = 0"),
     "wrong-defaults": plain("a: int = 'x', b: str = 5, c: Literal['a'] = '', d: 'date' = ''"),

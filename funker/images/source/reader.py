@@ -429,6 +429,9 @@ def check_syntax(source: Source) -> None:
         is_encoding = any(text in exc.msg for text in _ENCODING_ERRORS)
         hint = _ENCODING_HINT if is_encoding else ""
         raise SourceError(f"{position}: {exc.msg}{line}", hint=hint) from exc
+    except UnicodeEncodeError as exc:  # Python can't import such a module either
+        problem = f"{display_path}: a docstring has a lone surrogate, {exc.object[exc.start]!a}"
+        raise SourceError(problem, hint="Remove it, or make the docstring a raw string.") from exc
 
 
 def _check_line_ends(source: Source) -> None:

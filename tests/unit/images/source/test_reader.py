@@ -311,6 +311,7 @@ def test_a_name_that_no_service_can_have_is_refused(tmp_path: Path) -> None:
         ("def handle(x):\nreturn x\n", r"handler\.py:2:\d: expected an indented block"),
         ("x = '\xff'", r"handler\.py.*(utf|UTF)-8"),
         ("x = 1\0", r"handler\.py.*null bytes"),
+        (r'"""A \ud800."""', r"handler\.py: a docstring has a lone surrogate"),
     ],
 )
 def test_a_syntax_error_names_its_line(tmp_path: Path, code: str, message: str) -> None:
