@@ -198,7 +198,7 @@ def test_up_replaces_only_the_replica_that_has_lost_its_network(engine, funker):
 
     repaired = funker.ok("up")
 
-    assert "funker_router: replacing a replica that has no network" in repaired.stderr
+    assert "funker_router: replacing a replica that has lost a network" in repaired.stderr
     after = tasks(engine)
     assert [before[task] for task in before.keys() - after.keys()] == ["funker_router"]
     assert set(after.values()) == set(SERVICES)

@@ -237,7 +237,7 @@ def _unresponsive_error(
 
 
 def _kill_replicas_without_network(engine: Engine) -> None:
-    """Kill this node's component containers that have no address, so that Swarm replaces them.
+    """Kill this node's component containers that lack a network, so that Swarm replaces them.
 
     Docker 28.5 removes a network from a node after its last task, even if new tasks are starting.
     It then starts their containers again, and may leave them running without the network.
@@ -245,12 +245,16 @@ def _kill_replicas_without_network(engine: Engine) -> None:
     filters = {"label": components.COMPONENT_LABEL, "status": "running"}
     for container in engine.api.containers(filters=filters):
         networks = container["NetworkSettings"]["Networks"] or {}
-        if "host" in networks or any(network["IPAddress"] for network in networks.values()):
+        task_id = container["Labels"].get("com.docker.swarm.task.id")
+        if "host" in networks or not task_id:
             continue
-        if service_name := container["Labels"].get("com.docker.swarm.service.name"):
-            with contextlib.suppress(docker.errors.APIError):  # it has just exited
+        joined = {name for name, network in networks.items() if network["IPAddress"]}
+        with contextlib.suppress(docker.errors.APIError):  # it has just exited
+            attachments = engine.api.inspect_task(task_id).get("NetworksAttachments") or []
+            if {each["Network"]["Spec"]["Name"] for each in attachments} - joined:
                 engine.api.kill(container["Id"])
-                report_progress(f"{service_name}: replacing a replica that has no network")
+                service_name = container["Labels"]["com.docker.swarm.service.name"]
+                report_progress(f"{service_name}: replacing a replica that has lost a network")
 
 
 def _router_status(engine: Engine, *, max_queries: int = _QUERIES_PER_RELAY) -> RouterStatus | None:
