@@ -75,7 +75,8 @@ _LOCKS: Mapping[str, str] = {
         f"--output-file {_EXPORTED} && uv pip install --requirements {_EXPORTED} && rm {_EXPORTED}"
     ),
     "poetry.lock": _INSTALL_EXPORTED.format(
-        "uvx --quiet --from poetry --with poetry-plugin-export "
+        # An extra index of pip may have Poetry's dependencies only for another Python.
+        "uvx --quiet --index-strategy unsafe-first-match --from poetry --with poetry-plugin-export "
         "poetry export --only main --with-credentials"
     ),
     "Pipfile.lock": _INSTALL_EXPORTED.format(
