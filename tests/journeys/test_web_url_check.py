@@ -224,12 +224,13 @@ def with_secret(app: EchoApp) -> tuple[str, ...]:
 @on_both_backends
 def test_quoted_output_has_no_secret_and_the_log_is_whole(platform, app):
     set_secret(app, "wrong")
-    warned = app.deploy(*with_secret(app), "--release-command", "python3 app.py migrate").stderr
-    assert "connected to (hidden)" in warned
-    assert "login failed for (hidden)" in warned
+    failed = app.try_deploy(*with_secret(app), "--release-command", "python3 app.py migrate")
+    assert failed.code == 1, failed
+    assert "connected to (hidden)" in failed.stderr
+    assert "login failed for (hidden)" in failed.stderr
     refused = set_secret(app, "crash").stderr
     assert "can't connect to (hidden)" in refused
-    assert "zq7" not in warned + refused
+    assert "zq7" not in failed.stderr + refused
     log = platform.funker.ok("logs", app.name)
     assert "login failed for pg://me:zq7wrong@db/x" in log.stdout + log.stderr
 

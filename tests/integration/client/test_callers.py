@@ -236,8 +236,9 @@ def test_map_raises_the_first_error_in_order_and_cancels_the_rest(start_replicas
 def test_a_forked_child_has_its_own_connections(start_replica, environment):
     replica = start_replica("def handle(n): return n")
     code = """if True:
-        import funker, os, sys
+        import funker, os, warnings
 
+        warnings.filterwarnings("ignore", "This process .* is multi-threaded")  # by ZeroMQ
         echo = funker.function("echo", address=os.environ["ADDRESS"])
         assert echo(n=1) == 1
         child = os.fork()

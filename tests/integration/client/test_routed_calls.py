@@ -312,6 +312,9 @@ def test_ctrl_c_stops_the_call(start_replicas, reports, is_gone, start_program, 
 
 
 FORKING = """
+import warnings
+warnings.filterwarnings("ignore", "This process .* is multi-threaded")  # that is the point
+
 def calls(numbers):
     for n in numbers:
         assert work(n=n) == n

@@ -19,9 +19,6 @@ from funker.notifications.problems import MAX_TEXT_CHARS, Problem, ProblemKey
 from tests.notification_servers import SECRET, Webhook, mailbox, webhook
 from tests.ports import free_port
 
-# Apprise's email plugin imports this module on Python 3.11 and 3.12.
-pytestmark = pytest.mark.filterwarnings("ignore:'imghdr' is deprecated")
-
 MARKUP = (
     "Problem: pay: KeyError: user_id @everyone <!channel> <@U1> <@&2> &lt;!here&gt; "
     "[click](https://example.com) <b>*bold*</b> __under__ ~~gone~~ ||hidden|| `code` ünï"
