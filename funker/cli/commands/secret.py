@@ -141,7 +141,7 @@ def _value_as_argument(problem: str, name: str) -> UsageError:
 
 @app.command("ls")
 def list_secrets(ctx: typer.Context) -> None:
-    """List the names of the secrets, including those from projects' files."""
+    """List the names of the secrets, also those of projects."""
     output.data("".join(f"{name}\n" for name in backend_of(ctx).secrets()))
 
 

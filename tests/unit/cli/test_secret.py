@@ -100,7 +100,7 @@ def test_a_line_break_after_a_secret_of_one_line_is_stored_with_a_warning(
     assert [err.count("ends with a line break") for err in errors] == [warnings] * 3
 
 
-@pytest.mark.parametrize("text", ["PASS=", "PASS=''", "PASS=${UNSET}"])
+@pytest.mark.parametrize("text", ["PASS=", "PASS=''", "PASS=${UNSET:-}"])
 @pytest.mark.parametrize("options", [[], ["--dry-run"]])
 def test_an_empty_secret_gets_a_warning(run_cli, project, text, options):
     Path(".env").write_text(text)
@@ -130,7 +130,6 @@ def test_a_dollar_sign_that_cuts_a_secret_stops_the_deploy(run_cli, fake_backend
     ("text", "shell", "warning"),
     [
         ("PASS='pre$Zq7hidden'", {}, ""),
-        ("PASS=pre${UNSET}", {}, ".env:1: PASS: the variable UNSET isn't set"),
         ("PASS=whole\nOTHER=pre$Zq7hidden", {}, ".env:2: OTHER loses a part"),
         ("PASS=pre$Zq7hidden", {"PASS": "whole"}, ""),
     ],
@@ -143,6 +142,14 @@ def test_other_dollar_signs_at_most_warn(run_cli, project, monkeypatch, text, sh
     assert code == 0
     assert warning in err
     assert "Zq7" not in err
+
+
+@pytest.mark.parametrize("text", ["PASS=${UNSET}", "PASS=pre${UNSET}"])
+def test_an_unset_variable_in_a_secret_stops_the_deploy(run_cli, fake_backend, project, text):
+    Path(".env").write_text(text)
+    code, _, err = run_cli("deploy", "hook")
+    assert (code, "the variable UNSET isn't set" in err) == (2, True), err
+    assert "hook" not in fake_backend.deployed()
 
 
 def test_a_dollar_sign_that_cuts_a_build_secret_stops_the_build(project):

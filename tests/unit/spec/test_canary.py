@@ -59,7 +59,7 @@ def test_a_canary_without_traffic_has_one_replica(weight, replicas, scale):
 def test_the_label_has_the_spec_to_promote(subject):
     about = DeployInfo(by="ann@laptop", subject=subject)
     labels = as_canary(SPEC, 0.1, about, at=7).labels
-    assert read_canary(labels) == (0.1, SPEC, about, "off")
+    assert read_canary(labels) == (0.1, SPEC, about, False)
     assert json.loads(labels["io.funker.canary"])["at"] == 7
 
 

@@ -510,7 +510,7 @@ def test_a_logs_reply_has_the_newest_lines_that_fit(
     assert fleet.send("logs", name="add")["until"] == log["until"]
 
 
-@pytest.mark.parametrize("project", ["shop/staging", "other", "/staging", ""])
+@pytest.mark.parametrize("project", ["other", "/staging", ""])
 def test_a_project_s_deploy_replaces_another_owner_s_function_only_by_name(
     fleet: FleetHarness, project: str
 ) -> None:
@@ -523,6 +523,16 @@ def test_a_project_s_deploy_replaces_another_owner_s_function_only_by_name(
     assert not fleet.backend.deployed_specs
     fleet.send("deploy", named=True, **request)
     assert fleet.backend.deployed_specs[0].labels[PROJECT_LABEL] == (project or "shop")
+
+
+def test_an_environment_doesn_t_replace_production_even_by_name(fleet: FleetHarness) -> None:
+    fleet.backend.specs["sub"] = FunctionSpec(
+        name="sub", image=DIGEST, labels={PROJECT_LABEL: "shop"}
+    )
+    config = {"name": "sub", "image": "sub:2"}
+    with pytest.raises(NameTaken, match="sub belongs to the project shop"):
+        fleet.send("deploy", named=True, config=config, project="shop/staging", wait=True)
+    assert not fleet.backend.deployed_specs
 
 
 def test_a_deployer_can_t_take_the_controller_s_names(fleet: FleetHarness) -> None:
