@@ -49,9 +49,9 @@ class Project:
 def project(tmp_path):
     project = Project(tmp_path)
     shutil.copytree(ROOT / "scripts", tmp_path / "scripts")
-    for file in (".gitignore", "tests/selection.toml"):
+    for file in (".gitignore", ".node-version", ".python-version", "tests/selection.toml"):
         project.write(file, (ROOT / file).read_text())
-    for file in (".node-version", ".python-version", "constraints.txt", "tests/records/durations.tsv"):
+    for file in ("constraints.txt", "tests/records/durations.tsv"):
         project.write(file, "")
     project.write("pyproject.toml", PYPROJECT)
     # This virtualenv counts as up to date, and runs the Python of the current one.
