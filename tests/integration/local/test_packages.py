@@ -249,8 +249,9 @@ def test_a_function_of_a_workspace_can_import_its_sibling_packages(
     # The next replica must not load the packages while they disappear.
     running_machine.until_free("api")
     # Calls reinstall packages that are missing from the cache.
-    (modules, *_) = running_machine.state.code.glob("*/node_modules")
-    shutil.rmtree(modules.readlink())
+    for modules in running_machine.state.code.glob("*/node_modules"):
+        if modules.exists():  # earlier tests have left links, too
+            shutil.rmtree(modules.readlink())
     assert [running_machine.call("api", price=price) for price in range(3)] == [0, 3, 6]
 
 

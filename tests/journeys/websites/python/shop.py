@@ -18,7 +18,7 @@ readers = set()
 
 
 async def home(request):
-    return PlainTextResponse(f"release {os.environ['RELEASE']}")
+    return PlainTextResponse(f"release {os.environ.get('RELEASE', '1')}")
 
 
 async def visit(request):
