@@ -170,7 +170,9 @@ class InterruptedDeployer(User):
         with self.operation(runs=0):
             self.deploy("train", f"def handle(): return {old!r}", *QUICK)
             source = self.source("train", f"def handle(): return {new!r}")
-            with self.soak.deployment.start("deploy", source, *QUICK) as deploy:
+            # Both deploys have the same options, or the rollback would lead to the first of them.
+            words = ("deploy", source, *self.soak.deployment.ledger_options, *QUICK)
+            with self.soak.deployment.start(*words) as deploy:
                 for line in deploy.stdout or ():
                     if "0 of 1" in line:
                         deploy.send_signal(signal.SIGHUP)
@@ -178,6 +180,6 @@ class InterruptedDeployer(User):
             result = self.call("train")
             assert result in (old, new), result
             if result == new:
-                self.run("deploy", source, *self.soak.deployment.ledger_options, *QUICK)
+                self.run(*words)
                 self.run("rollback", "train")
                 assert self.call("train") == old
