@@ -90,6 +90,7 @@ services:
         aliases: &router-names [funker-router]
       funker-private: {aliases: *router-names}
       funker-previews: {aliases: *router-names}
+      funker-staging: {aliases: *router-names}
     secrets: [funker-router-key, funker-anchor-key]
     volumes: [*handouts]
     stop_grace_period: 3s
@@ -256,6 +257,7 @@ services:
           [funker-gateway, gateway.openfaas, gateway.openfaas.svc.cluster.local]
       funker-private: {aliases: *gateway-names}
       funker-previews: {aliases: *gateway-names}
+      funker-staging: {aliases: *gateway-names}
     secrets: [funker-gateway-key]
     # Before it exits, the gateway lets its requests finish: for 8 s, or for 30 s if it finds a
     # ready gateway under FUNKER_GATEWAYS_HOST.
@@ -305,6 +307,7 @@ services:
         aliases: [funker-anchor]
       funker-private: {}
       funker-previews: {}
+      funker-staging: {}
     secrets: [funker-client-key, funker-anchor-key]
     volumes:
       - *handouts
@@ -336,8 +339,8 @@ networks:
     ipam:
       config:
         - subnet: ${FUNKER_SUBNET:-10.213.0.0/16}
-  # Web apps that only the gateway may reach are on these networks instead: those of previews on the
-  # second, and all others on the first. Docker resolves a name on the network whose name sorts first,
+  # Web apps that only the gateway may reach are on these networks instead: those of production, of
+  # previews, and of other environments. Docker resolves a name on the network whose name sorts first,
   # so the controller's services reach each other on `funker`.
   funker-private:
     name: funker-private
@@ -353,6 +356,13 @@ networks:
     ipam:
       config:
         - subnet: 10.212.32.0/20
+  funker-staging:
+    name: funker-staging
+    driver: overlay
+    attachable: true
+    ipam:
+      config:
+        - subnet: 10.212.48.0/20
 
 volumes:
   jobs:

@@ -181,6 +181,11 @@ def temporary_owner(labels: Mapping[str, str]) -> str:
     return owner if owner.isalnum() else ""
 
 
+def is_copy(labels: Mapping[str, str]) -> bool:
+    """Whether a function with these labels isn't production's: it has a suffix, or is temporary."""
+    return any(label in labels for label in (LABEL, DEV_LABEL, TEMPORARY_LABEL))
+
+
 def is_preview(labels: Mapping[str, str]) -> bool:
     """Whether a function with these labels belongs to a preview."""
     return bool((label := read(labels)) and label.branch)

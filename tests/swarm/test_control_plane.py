@@ -456,12 +456,14 @@ def test_down_keeps_network_and_keys_for_functions(
     assert lines[7:] == [
         "removed the network funker-private",
         "removed the network funker-previews",
+        "removed the network funker-staging",
         f"the keys stay: {name} may be using them",
     ]
     created = funker.ok("up").stdout.splitlines()
     assert created == [
         "created the network funker-private",
         "created the network funker-previews",
+        "created the network funker-staging",
         *(f"created the service {component}" for component in SERVICES),
     ]
     function.remove()

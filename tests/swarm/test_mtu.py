@@ -75,7 +75,7 @@ def test_nodes_names_a_wrong_mtu_and_its_remedy_makes_large_calls_work(
         manager.networks.create("web", driver="overlay", options={MTU_OPTION: "1400"})
         env["FUNKER_PLACEMENT"] = "node.hostname==node1"
         run("up", "--with-registry", "--http", "8080")
-        assert mtus() == ["1400"] * 4
+        assert mtus() == ["1400"] * 5
         (tmp_path / "handler.py").write_text(HANDLER)
         on_node2 = ("--constraint", "node.hostname==node2", "--isolation", "process")
         run("deploy", tmp_path, "big", "--public", *on_node2)
@@ -97,7 +97,7 @@ def test_nodes_names_a_wrong_mtu_and_its_remedy_makes_large_calls_work(
 
             assert "needs confirmation" in funker(*remedy, env=env).stderr
             assert "recreated the network funker with" in run(*remedy, "-y").stdout
-            assert mtus() == [remedy[-1]] * 4
+            assert mtus() == [remedy[-1]] * 5
             until(is_answered, "the function on the new network")
             assert request(text="x" * SIZE) == str(SIZE).encode()
             assert request(download=True) == b"x" * SIZE
@@ -113,5 +113,5 @@ def test_nodes_names_a_wrong_mtu_and_its_remedy_makes_large_calls_work(
         for command in (["call", "big"], ["scale", "big=1"], ["nodes"]):
             assert "MTU is incomplete" in funker(*command, env=env).stderr
         assert "--mtu 1200" in run("up").stderr
-        assert mtus() == ["1200"] * 4
+        assert mtus() == ["1200"] * 5
         assert run("nodes", "--json").json[1]["large_packets"] == "ok"

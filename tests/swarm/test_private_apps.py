@@ -2,12 +2,19 @@
 
 from __future__ import annotations
 
+import functools
+import itertools
 import json
 import urllib.error
 import urllib.request
 
 import pytest
 
+from funker.backends.swarm.services.network import (
+    PRIVATE_NETWORK,
+    SEPARATE_NETWORKS,
+    STAGING_NETWORK,
+)
 from tests.image_names import local_image
 from tests.waiting import WAIT_TIMEOUT_S, until
 
@@ -38,6 +45,15 @@ def is_open(host):
     return True
 
 print(*filter(is_open, sys.argv[1:]))
+"""
+#: Calls a function, and prints the subnet that it runs in.
+RELEASE = """
+import ipaddress, socket
+
+import funker
+
+address = socket.gethostbyname(socket.gethostname())
+print(funker.call("other"), "from", ipaddress.ip_interface(f"{address}/20").network)
 """
 SERVER = ("--port", "8000", "--command", "python3 app.py")
 
@@ -93,6 +109,15 @@ class Apps:
                 return error.code
 
 
+def write_project(directory, app, may_call, **settings):
+    function = {"source": "app", "port": 8000, "command": "python3 app.py", **settings}
+    staging = {"suffix": "-staging", "defaults": {"may_call": [may_call, "funker.jobs"]}}
+    environments = {"staging": staging, "preview": {}}
+    project = {"name": app, "functions": {app: function}, "environments": environments}
+    (directory / "funker.yaml").write_text(json.dumps(project))
+    return directory
+
+
 @pytest.fixture
 def apps(funker, engine, control_plane, tmp_path, names):
     return Apps(funker, engine, control_plane, tmp_path, names)
@@ -141,21 +166,56 @@ def test_an_app_changes_its_network_with_its_access(apps, names):
             command.kill()
 
 
-def test_the_private_app_of_a_preview_has_another_network_than_production(apps, names):
+def test_production_staging_and_previews_cannot_connect_to_each_other_s_apps(apps, names):
     app = names("app")
-    function = {"source": "app", "port": 8000, "command": "python3 app.py"}
-    project = {"name": app, "functions": {app: function}, "environments": {"preview": {}}}
-    directory = apps.source.parent
-    (directory / "funker.yaml").write_text(json.dumps(project))
-    apps.funker.ok("deploy", cwd=directory)
-    apps.funker.ok("deploy", "--environment", "preview/7", cwd=directory)
+    directory = write_project(apps.source.parent, app, apps.function)
+    copies = {f"{app}-staging": "staging", f"{app}-7": "preview/7"}
+    gateways = apps.containers("funker_gateway")
     try:
-        assert apps.networks(f"{app}-7") == {"funker-previews"}
-        assert not apps.reaches(f"{app}-7", app)
-        assert not apps.reaches(apps.function, f"{app}-7")
-        assert apps.funker.ok("call", f"{app}-7").stdout.startswith("for ")
+        apps.funker.ok("deploy", cwd=directory)
+        for environment in copies.values():
+            apps.funker.ok("deploy", "--environment", environment, cwd=directory)
+        assert [apps.networks(name) for name in (app, *copies)] == [
+            {"funker-private"},
+            {"funker-staging"},
+            {"funker-previews"},
+        ]
+        for source, target in itertools.permutations((app, *copies), 2):
+            assert not apps.reaches(source, target)
+        for name in copies:
+            assert not apps.reaches(apps.function, name)
+            assert apps.funker.ok("call", name).stdout.startswith("for ")
+        assert apps.containers("funker_gateway") == gateways
     finally:
-        apps.funker.ok("rm", "-y", f"{app}-7")
+        apps.funker("rm", "-y", *copies)
+
+
+def test_apps_and_their_release_commands_work_on_another_node_than_the_controller(
+    two_nodes, funker, tmp_path
+):
+    (tmp_path / "app").mkdir()
+    (tmp_path / "app/app.py").write_text(APP)
+    (tmp_path / "app/release.py").write_text(RELEASE)
+    (tmp_path / "handler.py").write_text("def handle(): return 'called'")
+    on_node1 = {**two_nodes.env, "FUNKER_PLACEMENT": "node.hostname==node1"}
+    funker.ok("up", "--registry", two_nodes.registry, "--http", "8080", env=on_node1)
+    run = functools.partial(funker.ok, cwd=tmp_path, env=two_nodes.env)
+    run("deploy", "handler.py", "other", "--isolation", "none")
+    settings = {"release_command": "python3 release.py", "constraints": ["node.hostname==node2"]}
+    write_project(tmp_path, "web", "other", public_paths=["/open"], **settings)
+
+    for name, options, network in [
+        ("web", (), PRIVATE_NETWORK),
+        ("web-staging", ("--environment", "staging"), STAGING_NETWORK),
+    ]:
+        expected = f"called from {SEPARATE_NETWORKS[network]}"
+        assert expected in run("deploy", *options).stderr
+        assert expected in run("exec", name, "--", "python3", "release.py").stdout
+    address = two_nodes.lab("nodes").splitlines()[0].split()[2]
+    for name in ("web", "web-staging"):
+        url = f"http://{address}:8080/function/{name}/open?other"
+        with urllib.request.urlopen(url, timeout=WAIT_TIMEOUT_S) as response:
+            assert response.read() == b"['called', 'called']"
 
 
 def test_no_function_can_name_the_network_of_private_apps(apps, names):

@@ -22,15 +22,21 @@ from funker.backends.swarm.engine.objects import Network
 from funker.backends.swarm.services.placement import hostname
 from funker.progress_log import report_progress
 from funker.spec import SpecError
-from funker.spec.environments import is_preview
+from funker.spec.environments import is_copy, is_preview
 
 NETWORK = "funker"
-#: The network of web apps that only the gateway may reach.
+#: The network of production's web apps that only the gateway may reach.
 PRIVATE_NETWORK = "funker-private"
-#: The same for previews, which mustn't reach production's apps.
+#: The same for environments with a suffix, `dev` and `run`, whose code isn't released yet.
+STAGING_NETWORK = "funker-staging"
+#: The same for previews, whose code nobody may have reviewed.
 PREVIEW_NETWORK = "funker-previews"
-#: These two networks, with their default subnets.
-SEPARATE_NETWORKS = {PRIVATE_NETWORK: "10.212.16.0/20", PREVIEW_NETWORK: "10.212.32.0/20"}
+#: These networks, with their default subnets.
+SEPARATE_NETWORKS = {
+    PRIVATE_NETWORK: "10.212.16.0/20",
+    PREVIEW_NETWORK: "10.212.32.0/20",
+    STAGING_NETWORK: "10.212.48.0/20",
+}
 #: The networks on which replicas reach the router and the gateway.
 FUNCTION_NETWORKS = (NETWORK, *SEPARATE_NETWORKS)
 #: The network between the built-in registry and its proxies.
@@ -58,7 +64,9 @@ def network_names(engine: Engine) -> dict[str, str]:
 
 def separate_network(labels: Mapping[str, str]) -> str:
     """Return the network of a restricted web app with these labels."""
-    return PREVIEW_NETWORK if is_preview(labels) else PRIVATE_NETWORK
+    if is_preview(labels):
+        return PREVIEW_NETWORK
+    return STAGING_NETWORK if is_copy(labels) else PRIVATE_NETWORK
 
 
 def nat_networks(networks: Sequence[Network]) -> list[str]:

@@ -2,7 +2,8 @@
 
 A function is on one of `FUNCTION_NETWORKS`. The routers, gateways and anchors are on all of them
 from the start, so adding an app restarts none of these. The network is part of the task template,
-so an app that becomes private or public gets new replicas.
+so an app that becomes private or public gets new replicas. The networks separate production, other
+environments and previews, but not the apps within one of these groups.
 """
 
 from __future__ import annotations

@@ -19,7 +19,12 @@ from funker.spec import SpecError
 
 ROOT = Path(__file__).resolve().parents[5]
 IDS = ResourceIds(
-    networks={"funker": "net1", "funker-previews": "net3", "funker-private": "net4"},
+    networks={
+        "funker": "net1",
+        "funker-previews": "net3",
+        "funker-private": "net4",
+        "funker-staging": "net5",
+    },
     secrets={
         "funker-router-key": "secret1",
         "funker-client-key": "secret2",
@@ -108,7 +113,7 @@ def test_the_router_spec_equals_that_of_docker_stack_deploy() -> None:
             },
             "Networks": [
                 {"Target": network, "Aliases": ["funker-router", "router"]}
-                for network in ("net1", "net3", "net4")
+                for network in ("net1", "net3", "net4", "net5")
             ],
             "LogDriver": {"Name": "json-file", "Options": {"max-size": "10m", "max-file": "3"}},
         },

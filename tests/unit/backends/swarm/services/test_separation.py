@@ -14,7 +14,13 @@ from funker.backends.swarm.services.service_settings import SwarmContext
 from funker.backends.swarm.services.service_spec import CLIENT_SECRET, service_spec
 from funker.protocol.defaults import LOOPBACK_ONLY_VARIABLE
 from funker.spec import FunctionConfig, FunctionSpec, Network
-from funker.spec.environments import TEMPORARY_LABEL, EnvironmentLabel
+from funker.spec.environments import (
+    DEV_LABEL,
+    LABEL,
+    PROJECT_LABEL,
+    TEMPORARY_LABEL,
+    EnvironmentLabel,
+)
 from funker.spec.replica_env import environment
 from tests.unit.backends.swarm.fake_swarm import FakeSwarm
 from tests.unit.backends.swarm.test_mtu import overlay
@@ -55,7 +61,10 @@ def swarm():
         (APP | {"public": True, "login_proxy": "sso"}, "funker-private"),
         (APP | {"isolation": "container"}, "funker-private"),
         ({"env": {"FUNKER_SERVER_PORT": "80"}}, "funker-private"),
-        (APP | {"labels": STAGING}, "funker-private"),
+        (APP | {"labels": {PROJECT_LABEL: "shop/live"}}, "funker-private"),
+        (APP | {"labels": STAGING}, "funker-staging"),
+        (APP | {"labels": {LABEL: "{"}}, "funker-staging"),
+        (APP | {"labels": STAGING, "public": True}, "funker"),
         (APP | {"labels": PREVIEW}, "funker-previews"),
     ],
 )
@@ -74,6 +83,11 @@ def test_an_invalid_allow_list_separates_an_app():
     public = service(**APP, public=True)
     public["Labels"]["funker.http.allow-ips"] = "office"
     assert required_network(public) == "funker-private"
+
+
+@pytest.mark.parametrize("label", [DEV_LABEL, TEMPORARY_LABEL])
+def test_a_temporary_app_is_not_on_the_network_of_production(label):
+    assert required_network(service(**APP, labels={label: "1"})) == "funker-staging"
 
 
 def test_a_server_under_dev_may_listen_anywhere():
