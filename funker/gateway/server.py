@@ -13,8 +13,9 @@ FUNKER_TRUSTED_PROXIES  comma-separated addresses and networks of the proxies wh
                         `X-Forwarded-*` headers are trusted
 FUNKER_GATEWAYS         the number of gateways. With more than one, a gateway that shuts down first
                         lets its clients move to the others
-FUNKER_GATEWAYS_HOST    the name under which Docker's DNS lists all gateways. A gateway that shuts
-                        down gives its requests 30 s instead of 8 s if another one serves
+FUNKER_GATEWAYS_HOST    the name under which Docker's DNS lists all gateways. Only set on a swarm. A
+                        gateway that shuts down gives its requests 30 s instead of 8 s if another
+                        one serves
 FUNKER_PAGE_HOST        the dashboard's host name, in addition to localhost
 FUNKER_CADDY_KEY_FILE   the file with the secret that authenticates the gateway's own Caddy
 FUNKER_CADDY_QUESTIONS  the listen address for Caddy's on-demand TLS checks, like FUNKER_HTTP
@@ -167,7 +168,11 @@ async def serve(
         )
         await stack.enter_async_context(on_demand_tls.serving(sockets.tls_checks, refresher))
         admitter = Admitter(router, refresher, clients, budgets)
-        reservations = Reservations(router, timeout_s=request_timeout_s)
+        reservations = Reservations(
+            router,
+            timeout_s=request_timeout_s,
+            is_on_swarm=bool(environ.get("FUNKER_GATEWAYS_HOST")),
+        )
         leased = LeasedCaller(router, router_address=router_address(environ), max_body=max_body())
         stack.callback(leased.close)
         app = App(

@@ -34,6 +34,7 @@ from funker.protocol.errors import (
 )
 from funker.protocol.flow_control import WINDOW_BYTES
 from funker.protocol.framing import ChunkReader
+from funker.protocol.http_tokens import PROXY_PORT_CREDENTIAL
 from funker.protocol.messages import Call, Error, Probed, Served
 from funker.telemetry.proxy_stats import ProxyStats, RequestRecord
 
@@ -181,6 +182,9 @@ class Reservation:
         self._task_id = str(extra_fields.get("task") or "")
         self._is_stale = bool(extra_fields.get("is_stale"))
         self.address = UpstreamAddress(host, port, key.encode(), server_port, check_key.encode())
+        if self._pool.needs_forwarder and not self.address.is_behind_forwarder:
+            self.cancel()
+            raise ValueError("it lacks the key of a port forwarder")
         self.response_timeout_s = timeout
         self.read_timeout_s = timeout if max_stream is None else max_stream
         self.granted_at = time.monotonic()
@@ -274,6 +278,9 @@ class ReservationPool:
     def __init__(self, reservations: Reservations, key: PoolKey) -> None:
         self.reservations = reservations
         self._key = key
+        #: Whether the upstream has to confirm the reservation's key. A replica could otherwise name
+        #: the address of a private app. The addresses of adopted services come from the router.
+        self.needs_forwarder = reservations.is_on_swarm and key.credential != PROXY_PORT_CREDENTIAL
         self._idle: list[Reservation] = []
         self._waiters: deque[ReservationWaiter] = deque()
         #: Reservations that were requested but not yet granted, as an ordered set.
@@ -430,8 +437,11 @@ class ReservationPool:
 class Reservations:
     """All reservation pools of this process. `timeout_s` is how long a request waits for a slot."""
 
-    def __init__(self, router: LoopTransport, *, timeout_s: float) -> None:
+    def __init__(
+        self, router: LoopTransport, *, timeout_s: float, is_on_swarm: bool = False
+    ) -> None:
         self.router = router
+        self.is_on_swarm = is_on_swarm
         self.timeout_s = timeout_s
         self._pools: dict[tuple[str, str, str, bool, str], ReservationPool] = {}
         # Tokens missing from each function's sample bucket.

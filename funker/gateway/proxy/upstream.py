@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import select
 import time
 from typing import Any, NamedTuple, Protocol
@@ -17,6 +18,8 @@ CONNECT_TIMEOUT_S = 5.0
 DIRECT_CONNECT_TIMEOUT_S = 1.0
 #: The byte with which a port forwarder accepts a key.
 _KEY_ACCEPTED = b"\n"
+#: Matches a port forwarder's key. No other server takes such a key for a request.
+_is_key = re.compile(rb"[0-9a-f]{32}").fullmatch
 #: A connection that has been idle for this long is polled for a close before it is reused.
 STALE_CHECK_AFTER_S = 0.005
 
@@ -33,6 +36,12 @@ class UpstreamAddress(NamedTuple):
     key: bytes
     server_port: int = 0
     check_key: bytes = b""
+
+    @property
+    def is_behind_forwarder(self) -> bool:
+        """Whether the gateway sends nothing but a key until the host has confirmed that key."""
+        keys = (self.key, self.check_key) if self.server_port else (self.key,)
+        return all(map(_is_key, keys))
 
 
 class UpstreamCallbacks(Protocol):

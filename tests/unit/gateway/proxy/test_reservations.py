@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import json
 import socket
 import weakref
 
@@ -12,6 +14,8 @@ from funker.client.call_encoding import request
 from funker.client.transport.async_stream_reader import AsyncStreamReader
 from funker.gateway.proxy.reservations import PoolKey, Reservation, ReservationPool, Reservations
 from funker.gateway.proxy.upstream import UpstreamAddress, UpstreamConnection, connect
+from funker.protocol.framing import framed
+from funker.protocol.http_tokens import PROXY_PORT_CREDENTIAL
 from funker.protocol.messages import Call, Part, Result
 from funker.telemetry.proxy_stats import RequestRecord
 
@@ -55,6 +59,44 @@ async def test_an_ended_reservation_is_freed_without_a_garbage_collection() -> N
     reference = weakref.ref(reservation)
     del reservation
     assert reference() is None
+
+
+KEY = "0123456789abcdef" * 2
+
+
+@pytest.mark.parametrize(
+    ("fields", "credential", "is_on_swarm", "is_granted"),
+    [
+        ({"key": KEY}, "", True, True),
+        ({"key": KEY, "server_port": 80, "check_key": KEY}, "", True, True),
+        ({"key": ""}, PROXY_PORT_CREDENTIAL, True, True),
+        ({"key": ""}, "", False, True),
+        ({"key": ""}, "", True, False),
+        ({"key": "", "task": "1"}, "", True, False),
+        ({"key": f"{KEY}\n"}, "", True, False),
+        ({"key": "any other text of 32 characters."}, "", True, False),
+        ({"key": KEY, "server_port": 80}, "", True, False),
+    ],
+)
+async def test_a_replica_on_a_swarm_can_name_only_an_address_that_confirms_its_key(
+    fields: dict[str, object], credential: str, is_on_swarm: bool, is_granted: bool
+) -> None:
+    class Router:
+        async def begin_routed(self, call: Call, **_: object) -> AsyncStreamReader:
+            terms = json.dumps({"host": "127.0.0.1", "port": 80, "timeout": 1} | fields)
+            reader = AsyncStreamReader(Part(id=call.id), lambda _: None)
+            reader.put(Part(id=call.id, body=framed(terms.encode())))
+            reader.put(Result(id=call.id))
+            return reader
+
+    reservations = Reservations(Router(), timeout_s=1, is_on_swarm=is_on_swarm)  # type: ignore[arg-type]
+    pool = ReservationPool(reservations, PoolKey("web", credential))
+    reservation = Reservation(request("web", b""), pool)
+    with (
+        contextlib.nullcontext() if is_granted else pytest.raises(ValueError, match="lacks the key")
+    ):
+        await reservation.run(reservations.router)
+    assert (reservation in pool.active) is is_granted
 
 
 def test_an_upstream_is_forgotten_after_its_last_request() -> None:
