@@ -99,7 +99,7 @@ class _Command(Command):
         session: Session = ctx.obj
         command = ctx.command_path.partition(" ")[2]
         session.needs_same_release = command not in FOR_ANY_RELEASE
-        require_unambiguous(session, command, ctx.params)
+        require_unambiguous(ctx, command)
         return super().invoke(ctx)
 
 

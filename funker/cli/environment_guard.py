@@ -6,31 +6,36 @@ shop` mustn't silently mean production's.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
-from pathlib import Path
 from typing import Any
+
+import typer
 
 from funker.cli.exit_codes import UsageError
 from funker.cli.session import Session
-lazy from funker.cli.projects import project_of
+lazy from funker.cli.projects import current_project
 
 VARIABLE = "FUNKER_ENVIRONMENT"
-#: The parameters of commands that may hold names of functions. `words` are those of `scale`.
-_NAMING_PARAMETERS = ("name", "names", "function", "app", "words")
+#: The key of the command's function names in the context's `meta`.
+_NAMES = "funker.function_names"
 
 
-def require_unambiguous(session: Session, command: str, parameters: Mapping[str, Any]) -> None:
+def note_functions(ctx: typer.Context, value: Any) -> Any:
+    """The callback of each parameter that names functions, as `NAME` or `NAME=VALUE`."""
+    words = [value] if isinstance(value, str) else value or ()
+    ctx.meta.setdefault(_NAMES, set()).update(word.partition("=")[0] for word in words if word)
+    return value
+
+
+def require_unambiguous(ctx: typer.Context, command: str) -> None:
     """Raise `UsageError` if the command would act on something else than the environment has."""
+    session: Session = ctx.obj
     environment = session.environ.get(VARIABLE)
     # A command that reads the variable has it among its parameters by now.
-    if not environment or parameters.get("environment"):
+    if not environment or ctx.params.get("environment"):
         return
-    names = {*_names(parameters)}
+    names = ctx.meta.get(_NAMES, ())
     is_event = command == "publish"
-    file = session.environ.get("FUNKER_FILE")
-    if not (names or is_event) or not (
-        found := project_of(Path(file) if file else None, environment)
-    ):
+    if not (names or is_event) or not (found := current_project(session)):
         return
     project, _ = found
     named = [function for function in project.functions if function.key in names]
@@ -47,10 +52,3 @@ def require_unambiguous(session: Session, command: str, parameters: Mapping[str,
         f"{VARIABLE} is {environment}, but this command would act outside of that environment",
         hint=f"{remedy}, or unset the variable.",
     )
-
-
-def _names(parameters: Mapping[str, Any]) -> Iterator[str]:
-    for parameter in _NAMING_PARAMETERS:
-        value = parameters.get(parameter) or ()
-        for word in (value,) if isinstance(value, str) else value:
-            yield word.partition("=")[0]

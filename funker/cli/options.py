@@ -10,6 +10,7 @@ from typing import Annotated, Any
 
 import typer
 
+from funker.cli.environment_guard import note_functions
 from funker.cli.exit_codes import UsageError
 from funker.cli.output import Format
 from funker.cli.session import Session
@@ -55,42 +56,27 @@ def setting_option(name: str, help: str = "") -> Any:
     )
 
 
-Function = Annotated[
-    str, typer.Argument(metavar="NAME", help="The function.", autocompletion=complete_functions)
-]
-Functions = Annotated[
-    list[str],
-    typer.Argument(metavar="NAME", help="The functions.", autocompletion=complete_functions),
-]
-MaybeFunction = Annotated[
-    str | None,
-    typer.Argument(
-        metavar="NAME", help="The function. Default: all.", autocompletion=complete_functions
-    ),
-]
-MaybeFunctions = Annotated[
-    list[str] | None,
-    typer.Argument(metavar="NAME", help="The functions.", autocompletion=complete_functions),
-]
-Service = Annotated[
-    str,
-    typer.Argument(
-        metavar="NAME", help="The function or adopted service.", autocompletion=complete_services
-    ),
-]
+def function_argument(help: str, *, metavar: str = "NAME", with_adopted: bool = False) -> Any:
+    """Return the typer argument for the names of deployed functions."""
+    return typer.Argument(
+        metavar=metavar,
+        help=help,
+        autocompletion=complete_services if with_adopted else complete_functions,
+        callback=note_functions,
+    )
+
+
+Function = Annotated[str, function_argument("The function.")]
+Functions = Annotated[list[str], function_argument("The functions.")]
+MaybeFunction = Annotated[str | None, function_argument("The function. Default: all.")]
+MaybeFunctions = Annotated[list[str] | None, function_argument("The functions.")]
+Service = Annotated[str, function_argument("The function or adopted service.", with_adopted=True)]
 Services = Annotated[
-    list[str],
-    typer.Argument(
-        metavar="NAME", help="The functions or adopted services.", autocompletion=complete_services
-    ),
+    list[str], function_argument("The functions or adopted services.", with_adopted=True)
 ]
 MaybeService = Annotated[
     str | None,
-    typer.Argument(
-        metavar="NAME",
-        help="The function or adopted service. Default: all.",
-        autocompletion=complete_services,
-    ),
+    function_argument("The function or adopted service. Default: all.", with_adopted=True),
 ]
 Arguments = Annotated[
     list[str] | None,

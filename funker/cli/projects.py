@@ -49,6 +49,16 @@ def project_of(
     return project, tuple(arguments) if names is None else names
 
 
+def current_project(
+    session: Session, environment: str | None = None
+) -> tuple[Project, tuple[str, ...]] | None:
+    """Return `project_of` for a command without `--file`, which reads only the variables."""
+    file = session.environ.get("FUNKER_FILE")
+    return project_of(
+        Path(file) if file else None, environment or session.environ.get("FUNKER_ENVIRONMENT")
+    )
+
+
 def reject_environment_as_variable(bare_variables: Sequence[str], file: Path | None) -> None:
     """Raise `UsageError` for `--env staging` where `--environment staging` is meant.
 

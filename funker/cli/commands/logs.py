@@ -13,7 +13,7 @@ import typer
 from funker.cli import call_history, options, output
 from funker.cli.exit_codes import UsageError
 from funker.cli.output import Format, as_json
-from funker.cli.projects import project_of
+from funker.cli.projects import current_project
 from funker.cli.session import Session
 from funker.protocol.call_record import CallRecord
 from funker.protocol.errors import FunctionNotFound, FunkerError, RouterUnavailable
@@ -34,11 +34,10 @@ def logs(
     ctx: typer.Context,
     name: Annotated[
         str | None,
-        typer.Argument(
-            metavar="NAME",
-            help="The function or adopted service. Default: the function of this directory, or "
-            "else all functions of the project.",
-            autocompletion=options.complete_services,
+        options.function_argument(
+            "The function or adopted service. Default: the function of this directory, or else all "
+            "functions of the project.",
+            with_adopted=True,
         ),
     ] = None,
     follow: Annotated[
@@ -110,10 +109,7 @@ def _select(session: Session, name: str | None, environment: str | None) -> list
 
     Raises `UsageError` or `FunctionNotFound` if there are none.
     """
-    file = session.environ.get("FUNKER_FILE")
-    selection = project_of(
-        Path(file) if file else None, environment or session.environ.get("FUNKER_ENVIRONMENT")
-    )
+    selection = current_project(session, environment)
     if selection is None:
         if environment:
             hint = "Go to the project's directory."

@@ -26,7 +26,7 @@ def open_page(
     ctx: typer.Context,
     app: Annotated[
         str | None,
-        typer.Argument(metavar="APP", help="Open this web app instead of the dashboard."),
+        options.function_argument("Open this web app instead of the dashboard.", metavar="APP"),
     ] = None,
     print_only: Annotated[
         bool, typer.Option("--no-browser", help="Print the sign-in link without opening a browser.")

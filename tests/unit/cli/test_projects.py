@@ -623,6 +623,11 @@ def test_the_environment_variable_doesn_t_replace_production_either(run_cli, sho
         ("test", "submit thumb", "Write thumb-test"),
         ("test", "scale thumb=0", "Write thumb-test"),
         ("test", "restart resize thumb", "Write thumb-test, resize-test"),
+        ("test", "sleep thumb", "Write thumb-test"),
+        ("test", "wake thumb", "Write thumb-test"),
+        ("test", "open thumb", "Write thumb-test"),
+        ("test", "logs thumb", "Write thumb-test"),
+        ("test", "jobs cancel --function thumb", "Write thumb-test"),
         ("test", "jobs rm --function thumb", "Write thumb-test"),
         ("test", "publish order.created", "Add `--environment test`"),
         ("far", "rm -y thumb", "Add `--context elsewhere`"),
@@ -650,6 +655,14 @@ def test_the_environment_variable_allows_the_names_that_the_environment_has(
         monkeypatch.setenv("FUNKER_ENVIRONMENT", environment)
         assert run_cli("rm", "-y", name)[0] == 0
     assert {*shop.deployed()} & {"thumb", "thumb-test"} == set()
+
+
+def test_the_environment_variable_allows_a_secret_with_the_name_of_a_function(
+    run_cli, shop, monkeypatch
+):
+    edit_project_file("functions:", STAGES)
+    monkeypatch.setenv("FUNKER_ENVIRONMENT", "test")
+    assert run_cli("secret", "create", "thumb", "funker.yaml")[0] == 0
 
 
 def test_a_suffix_doesn_t_reach_a_function_of_production(run_cli, shop):

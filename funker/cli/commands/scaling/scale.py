@@ -28,10 +28,9 @@ def scale(
     ctx: typer.Context,
     words: Annotated[
         list[str],
-        typer.Argument(
+        options.function_argument(
+            "A function and its number of replicas. NAME=auto resumes autoscaling.",
             metavar="NAME=N",
-            help="A function and its number of replicas. NAME=auto resumes autoscaling.",
-            autocompletion=options.complete_functions,
         ),
     ],
 ) -> None:

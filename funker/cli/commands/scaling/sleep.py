@@ -32,14 +32,7 @@ class SleepFailed(FunkerError):
 
 def sleep(
     ctx: typer.Context,
-    name: Annotated[
-        str,
-        typer.Argument(
-            metavar="NAME",
-            help="The function or adopted service.",
-            autocompletion=options.complete_services,
-        ),
-    ],
+    name: options.Service,
     timeout: Annotated[
         str, typer.Option(metavar="DURATION", help="How long to wait until it is asleep.")
     ] = "2m",

@@ -36,14 +36,7 @@ class WakeFailed(FunkerError):
 
 def wake(
     ctx: typer.Context,
-    name: Annotated[
-        str,
-        typer.Argument(
-            metavar="NAME",
-            help="The function or adopted service.",
-            autocompletion=options.complete_services,
-        ),
-    ],
+    name: options.Service,
     duration: Annotated[
         str,
         typer.Option(
