@@ -14,11 +14,11 @@ from typing import Any, NamedTuple
 
 from funker.admin import jobs_admin_api
 from funker.admin.jobs_admin_api import WaitingPlace, WaitingPlaces
-from funker.backends.access_change import require_enforceable
 from funker.backends.errors import DeployFailed, NameTaken
 from funker.backends.interfaces.combined import ReplayBackend, RolloutBackend
 from funker.backends.interfaces.commands import CommandRunner
 from funker.backends.interfaces.connections import Connector
+from funker.backends.narrowing import require_enforceable
 from funker.progress_log import report_note, report_progress
 from funker.protocol.errors import FunctionNotFound, FunkerError
 from funker.protocol.key_permissions import JOBS, covers
