@@ -52,6 +52,7 @@ class ControllerConfig:
     backup_login: Login | None
     backups: BackupSettings | None
     move_jobs: bool
+    new_jobs: bool
 
     # The other fields are empty on the local backend.
     #: The controller's image, or empty to pull or build the one of this release.
@@ -63,7 +64,6 @@ class ControllerConfig:
     kept_proxy_networks: tuple[str, ...] = ()
     #: The node whose job store to use.
     jobs_node: str = ""
-    new_jobs: bool = False
     #: FUNKER_STORE, or None if that is unset.
     store_url: str | None = field(default=None, repr=False)
 

@@ -206,8 +206,9 @@ _ROWS = (
         group="High availability and recovery", metavar="NODE", only="swarm", read_by="nobody",
         replaces="FUNKER_JOBS_PLACEMENT"),
     ControllerSetting("FUNKER_NEW_JOBS", "new_jobs", "flag",
-        "Start with an empty job database, if the old one's disk is lost. Swarm only.",
-        group="High availability and recovery", only="swarm", read_by="nobody",
+        "Go on without the present jobs: create a job store in place of one that is lost, or "
+        "leave unfinished jobs behind in a change of FUNKER_STORE.",
+        group="High availability and recovery", read_by="nobody",
         replaces="FUNKER_JOBS_PLACEMENT"),
     ControllerSetting("FUNKER_MOVE_JOBS", "move_jobs", "flag",
         "Move the jobs, with their steps, schedules and history, from earlier job stores to the "

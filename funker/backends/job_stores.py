@@ -118,6 +118,23 @@ def show_progress(line: str) -> None:
         report_progress(line.removeprefix(_PROGRESS).strip())
 
 
+def require_no_jobs_left(stores: JobStores, history: StoreHistory, store: str) -> None:
+    """Raise `ControllerFailed` if a change to `store` may leave unfinished jobs behind."""
+    if store == history.in_use:
+        return
+    report = stores.run("inspect", history.in_use, store)
+    if report.error:
+        raise ControllerFailed(
+            f"can't tell whether {report.old} has unfinished jobs: {report.error}",
+            hint="Try again when it can be read. To change the store anyway, add `--new-jobs`.",
+        )
+    if report.unfinished and not report.is_same:
+        raise ControllerFailed(
+            f"{_count(report.unfinished, 'unfinished job')} would stay behind in {report.old}",
+            hint="Add `--move-jobs` to take the jobs along, or `--new-jobs` to leave them there.",
+        )
+
+
 def warn_of_jobs_left(stores: JobStores, history: StoreHistory, store: str) -> None:
     """Record that the controller now uses `store`, and warn of jobs that stay behind."""
     updated = history.switched_to(store)

@@ -521,6 +521,8 @@ class VolumeReport:
     users: tuple[str, ...]
     #: The other nodes that have a volume of this name.
     copies: tuple[str, ...] = ()
+    #: How old each of these copies is, as in `home until 2027-01-08 13:20 UTC`.
+    copy_ages: dict[str, str] = field(default_factory=dict)
     #: Those of them whose copy is from a cancelled move.
     incomplete: tuple[str, ...] = ()
     status: str = "ok"
@@ -530,3 +532,13 @@ class VolumeReport:
     constraint: str = ""
     #: On the local backend, the directory with its files.
     directory: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class HomeChange:
+    """The outcome of `funker volume home`."""
+
+    #: The host names of the previous homes.
+    previous: tuple[str, ...]
+    #: The commands that start the users which were left stopped.
+    start_commands: tuple[str, ...]

@@ -35,10 +35,16 @@ def count_jobs(store: Path) -> int:
         return int(connection.execute("SELECT count(*) FROM jobs").fetchone()[0])
 
 
-def has_tables(store: Path) -> bool:
-    """Raises `sqlite3.Error`."""
-    with _connect(store) as connection:
-        return connection.execute("SELECT 1 FROM sqlite_master").fetchone() is not None
+def has_store(file: Path) -> bool:
+    """Whether a job service has created its tables in the file. A damaged one may have them."""
+    # A connection would delete the write-ahead log of an empty file.
+    if not (file.exists() and file.stat().st_size):
+        return False
+    try:
+        with _connect(file) as connection:
+            return connection.execute("SELECT 1 FROM sqlite_master").fetchone() is not None
+    except sqlite3.Error:
+        return True
 
 
 def _connect(store: Path) -> contextlib.closing[sqlite3.Connection]:

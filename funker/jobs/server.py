@@ -3,6 +3,8 @@
 FUNKER_STORE            where jobs are stored: a file, or `postgresql://USER:PASSWORD@HOST/DATABASE`
                         (/var/lib/funker/jobs.db)
 FUNKER_STORE_FILE       a file that contains the value of FUNKER_STORE, such as a secret
+FUNKER_STORE_MARKER     a file that the service creates once it has opened a store. While that file
+                        exists, it creates no store. It never creates the one at the default path
 FUNKER_ROUTER           the router's address (funker-router:5571)
 FUNKER_ROUTER_KEY_FILE  the file with the router's keys (/run/secrets/funker-router-key)
 FUNKER_MAX_BODY         the maximum size of a job's body or result, in bytes (16 MiB)
@@ -43,6 +45,7 @@ from funker.jobs.dashboard.context import DashboardContext
 from funker.jobs.dashboard.overview import Overview
 from funker.jobs.dashboard.sign_in import handle_sign_in
 from funker.jobs.dashboard.signatures import handle_signatures
+from funker.jobs.db.database import NoStore
 from funker.jobs.history.collector import CallHistory
 from funker.jobs.history.records import CallHistoryStore
 from funker.jobs.history.replica_store import ReplicaStore
@@ -78,7 +81,7 @@ from funker.util import open_files, process_log
 
 log = logging.getLogger(__name__)
 
-#: Exit status if the volume contains no store.
+#: Exit status if the store is missing.
 EXIT_NO_STORE = 3
 #: How long to wait for the store file. After a manual stack deploy, it is created a moment later.
 STORE_CREATION_TIMEOUT_S = 3.0
@@ -106,8 +109,9 @@ async def serve(environ: Mapping[str, str]) -> None:
     is_paused = pause.is_paused(environ)
     watchdog = Watchdog(router, is_paused=is_paused)
     reporting = asyncio.create_task(watchdog.report())
+    marker = Path(file) if (file := environ.get("FUNKER_STORE_MARKER")) else None
     try:
-        store = await _open_store(_store_location(environ), stopping, watchdog.store_errors)
+        store = await _open_store(_store_location(environ), stopping, watchdog.store_errors, marker)
     except FunkerError as error:
         await watchdog.report_startup_failure(error)
         raise
@@ -178,6 +182,7 @@ async def serve(environ: Mapping[str, str]) -> None:
     with contextlib.suppress(FunkerError, TimeoutError):
         async with asyncio.timeout(SHUTDOWN_TIMEOUT_S):
             await store_thread.run(Store.release_claim)
+    store.close_for_exit()
     # Exit as if killed: in-flight calls keep running, and the next process collects their outcomes.
     os._exit(0)
 
@@ -191,34 +196,32 @@ def _store_location(environ: Mapping[str, str]) -> str:
         raise FunkerError(f"FUNKER_STORE_FILE: {error.message}", hint=error.hint) from None
 
 
-async def _open_store(location: str, stopping: asyncio.Event, errors: StoreErrors) -> Store | None:
+async def _open_store(
+    location: str, stopping: asyncio.Event, errors: StoreErrors, marker: Path | None = None
+) -> Store | None:
     """Open the store, retrying while it is unavailable. None on shutdown. Raises `NoStore`."""
     last_error = ""
     deadline = time.monotonic() + STORE_CREATION_TIMEOUT_S
+    creates = not marker.exists() if marker else location != str(FILE)
     while not stopping.is_set():
-        if location == str(FILE) and not FILE.exists():
+        try:
+            store = await asyncio.to_thread(Store, location, creates=creates)
+        except NoStore:
             if time.monotonic() > deadline:
-                raise NoStore(
-                    "the jobs volume is empty, but it has held jobs before",
-                    hint="Restore the disk or a copy of jobs.db, or start without the old jobs: "
-                    "`funker up --new-jobs`.",
-                )
+                raise
+        except QueueFull as error:
+            errors.add(error)
+            if error.message != last_error:
+                log.error(error)
+            last_error = error.message
         else:
-            try:
-                return await asyncio.to_thread(Store, location)
-            except QueueFull as error:
-                errors.add(error)
-                if error.message != last_error:
-                    log.error(error)
-                last_error = error.message
+            if marker and creates:
+                marker.touch()
+            return store
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(STORE_RETRY_DELAY_S):
                 await stopping.wait()
     return None
-
-
-class NoStore(FunkerError):
-    """Raised when the volume contains no store. Creating an empty one would hide data loss."""
 
 
 def main() -> None:

@@ -15,6 +15,7 @@ import sqlite3
 import sys
 from pathlib import Path
 
+from funker.backup.job_snapshot import has_store
 from funker.jobs.db.database import Database
 
 #: Path of the store in the job service's container.
@@ -28,7 +29,7 @@ def contents(file: Path) -> dict[str, float | None]:
 
     The store may be in use, or from another release. The counts are None if it can't be read.
     """
-    if not file.exists():
+    if not has_store(file):
         return {}
     # SQLite writes changes to the write-ahead log first.
     files = [file, file.with_name(f"{file.name}-wal")]
@@ -43,7 +44,7 @@ def contents(file: Path) -> dict[str, float | None]:
 
 
 def main(arguments: list[str], file: Path = FILE) -> None:
-    if "--new" in arguments and not file.exists():
+    if "--new" in arguments and not has_store(file):
         Database(str(file)).close()
     print(json.dumps(contents(file)), flush=True)
 

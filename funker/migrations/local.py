@@ -57,6 +57,12 @@ def _store_defaults(state: StateDirectory) -> None:
             _rewrite(state, file, lambda versions: [*map(defaults.complete_holder, versions)])
 
 
+def _mark_job_store(state: StateDirectory) -> None:
+    """No marker is written up to release 0.4.0. With it, an emptied file isn't taken for new."""
+    if state.jobs.exists() and "FUNKER_STORE" not in saved_settings.read(state).settings:
+        state.write(state.store_marker, "")
+
+
 def _take_live_secrets(state: StateDirectory) -> None:
     revisions = Local({"FUNKER_STATE_DIR": str(state.root)}).stored_contents("secret")
     functions = {
@@ -87,6 +93,7 @@ def _rewrite(state: StateDirectory, file: Path, change: Callable[[Any], Any]) ->
 STEPS = (
     Step(format=3, prepare=_store_options),
     Step(format=3, prepare=_store_defaults),
+    Step(format=3, prepare=_mark_job_store),
     Step(format=3, finish=_take_live_secrets),
 )
 

@@ -43,7 +43,7 @@ def test_every_acknowledged_record_stays_and_no_request_sees_an_empty_volume(sha
         assert lab.running("notes") | lab.running("spread") == tasks
         labels = {label for node in lab.api.nodes() for label in node["Spec"]["Labels"]}
         assert not any(label.startswith(("funker.data.", "funker.no-volume.")) for label in labels)
-        assert lab.says("ls", "`funker volume home spread NODE` chooses one")
+        assert lab.says("ls", "`funker volume home spread NODE --force` chooses one")
         lab.funker.ok("rm", "-y", "spread")
         with writer.writing():
             lab.funker.ok(*app, "--idle=5s", "-e", "VERSION=2")

@@ -170,7 +170,10 @@ def test_a_failed_move_to_postgresql_returns_to_the_jobs_in_the_volume(
     job = run.ok("submit", "add", "--delay", "1h").stdout.strip()
     before = state(manager)
     no_server = "postgresql://funker@/jobs?host=/nonexistent"
-    failed = run("up", env={"FUNKER_STORE": no_server}, timeout=300)
+    refused = run("up", env={"FUNKER_STORE": no_server}, timeout=300)
+    assert "would stay behind" in " ".join(refused.stderr.split())
+    assert state(manager) == before
+    failed = run("up", "--new-jobs", env={"FUNKER_STORE": no_server}, timeout=300)
     assert failed.code == 125, failed
     assert ROLLED_BACK in " ".join(failed.stderr.split())
     assert state(manager) == before

@@ -38,9 +38,9 @@ def test_an_app_and_its_worker_wait_for_their_node_and_everybody_is_told(lab, fa
             until(lambda: "its volume is unavailable" in lab.request(name)[1], "the error")
             assert lab.request(name)[0] == 503
             for command in ("ls", "nodes", "volume ls", f"restart {name}", f"exec {name} -- true"):
-                assert lab.says(
-                    command, f"node3 is back. To use another copy, run `funker volume home {name}"
-                ), command
+                assert lab.says(command, f"{name} is on node3, which is d"), command
+            assert not lab.says("ls", "funker volume home")
+            assert lab.says(f"volume home {name} node2 --empty", "node3 is still in the swarm")
             # After any write, the swarm itself never schedules the waiting task.
             lab.docker("node1", "service", "update", "-d", "--label-add=team=shop", name)
         assert until(lambda: lab.numbers(name)) == ["1"]
@@ -82,7 +82,7 @@ def test_a_stop_first_worker_with_a_volume_runs_once_through_a_partition_that_is
         lab.funker.ok(*lab.words(f"{name}-worker", name, *options))
         first = lab.running(f"{name}-worker")
         with lab.fault("partition", "node3"):
-            ways_out = f"node3 is back. To use another copy, run 'funker volume home {name} NODE'"
+            ways_out = "node3 is back. If it is lost, run 'docker node rm node3'"
             until(lambda: ways_out in "".join(hook.messages), "a notification", within=180)
         until(lambda: lab.running(f"{name}-worker") - first, "the next replica")
         assert not lab.running(f"{name}-worker") & first
@@ -94,7 +94,8 @@ def test_a_replica_that_returns_from_a_partition_does_not_serve_a_copy_that_was_
         writer = Writer(lab, name)
         with contextlib.ExitStack() as stack:
             with lab.fault("partition", "node3"):
-                lab.funker.ok("volume", "home", name, "node2", "--empty")
+                lab.funker.ok("volume", "home", name, "node2", "--empty", "--force")
+                lab.funker.ok("scale", f"{name}=1")
                 stack.enter_context(writer.writing())
             until(lambda: not lab.docker("node3", "ps", "-q", f"--filter=name={name}"), "its stop")
         assert (lab.directory("node3", name) / "numbers").read_text() == "1 "
@@ -172,7 +173,9 @@ def test_nothing_starts_on_a_volume_that_was_pruned_on_a_drained_node(lab, optio
         assert lab.funker("scale", f"{name}=2").code == 125
         assert not lab.running(name)
         assert lab.says(f"volume home {name} node3", "add `--empty`")
-        lab.funker.ok("volume", "home", name, "node3", "--empty")
+        start = f"{name}=auto" if options == SLEEPS else f"{name}=1"
+        assert lab.says(f"volume home {name} node3 --empty", f"run `funker scale {start}`")
+        lab.funker.ok("scale", start)
         assert until(lambda: lab.numbers(name)) == ["none"]
 
 
@@ -188,6 +191,7 @@ def test_a_node_that_joins_again_is_the_home_of_the_volumes_that_it_still_has(la
         assert until(lambda: lab.numbers(kept)) == ["1"]
         assert lab.request(lost)[0] == 503
         lab.funker.ok("volume", "home", lost, "node2", "--empty")
+        lab.funker.ok("scale", f"{lost}=1")
         assert until(lambda: lab.numbers(lost)) == ["none"]
 
 
@@ -220,10 +224,14 @@ def test_a_move_takes_all_users_along_and_keeps_the_original(lab):
 
 def test_home_gives_up_newer_data_only_by_force_and_no_later_write_goes_there(lab):
     with lab.app("node2") as name:
-        assert lab.says(f"volume home {name} node3 --empty", "node2 is available, and has newer")
+        assert lab.says(f"volume home {name} node3 --empty", "node2 is still in the swarm")
         assert lab.says(f"volume home {name} node3 --empty --force", "on node2 stays there")
-        assert until(lambda: lab.numbers(name, 2)) == ["2"]
-        assert lab.funker("volume", "home", name, "node2").code == 125
+        assert lab.request(name, 9)[0] == 503
+        lab.funker.ok("exec", name, "--", "sh", "-c", "echo 7 > /data/numbers")
+        lab.funker.ok("scale", f"{name}=1")
+        assert until(lambda: lab.numbers(name, 2)) == ["7", "2"]
+        assert lab.says("volume ls", "node2 (home until 20")
+        assert lab.says(f"volume home {name} node2", "unlike node2 (home until 20")
         lab.funker.ok("volume", "home", name, "node2", "--force")
         assert until(lambda: lab.numbers(name, 3)) == ["1", "3"]
 

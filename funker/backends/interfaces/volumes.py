@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Protocol
 
-from funker.backends.models import VolumeReport
+from funker.backends.models import HomeChange, VolumeReport
 
 
 class VolumeClaims(Protocol):
@@ -24,11 +24,11 @@ class VolumeManager(Protocol):
     def volumes(self) -> list[VolumeReport]:
         """Return the volumes whose data is on one node, sorted by name."""
 
-    def set_volume_home(self, name: str, node: str, *, empty: bool, force: bool) -> list[str]:
+    def set_volume_home(self, name: str, node: str, *, empty: bool, force: bool) -> HomeChange:
         """Make the node's copy the one that all users get. Nothing is copied or deleted.
 
-        `empty` says whether that copy has no files. If that is wrong, nothing is changed. `force`
-        allows giving up newer data that is available. Returns the previous homes.
+        `empty` says whether that copy has no files. If that is wrong, nothing is changed.
+        Otherwise the users stay stopped. `force` allows leaving a home that is still in the swarm.
         """
 
     def move_volume(

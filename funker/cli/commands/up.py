@@ -221,6 +221,11 @@ def _check(variables: Mapping[str, str]) -> None:
             raise UsageError(
                 "--with-registry and --registry exclude each other", hint="Choose one registry."
             )
+    if variables.keys() >= {"FUNKER_NEW_JOBS", "FUNKER_MOVE_JOBS"}:
+        raise UsageError(
+            "--new-jobs and --move-jobs exclude each other",
+            hint="If the store in use is lost, run `--new-jobs` first.",
+        )
     if re.search("[@?]", variables.get("FUNKER_PROMETHEUS", "")):
         raise UsageError(
             "--prometheus: the URL can't have credentials or a query, because it is stored in "

@@ -19,7 +19,7 @@ import sqlalchemy as sa
 from sqlalchemy.dialects import postgresql, sqlite
 
 from funker.jobs.db.prepared import Prepared
-from funker.jobs.db.schema import migrate
+from funker.jobs.db.schema import jobs, migrate
 from funker.protocol.errors import FunkerError, QueueFull
 from funker.spec.parse.store_file import NOT_A_STORE, STORE_FORMS_HINT, is_mistaken_store
 from funker.spec.parse.values import SpecError
@@ -63,6 +63,16 @@ class BadStore(FunkerError):
     """Raised when the configured store is corrupt, invalid or unsupported."""
 
 
+class NoStore(FunkerError):
+    """Raised when a store that should exist has no tables. Creating them would hide data loss."""
+
+    def __init__(self, name: str) -> None:
+        super().__init__(
+            f"the job store {name} is missing or empty",
+            hint="Restore it, or start without its jobs: `funker up --new-jobs`.",
+        )
+
+
 class Database:
     """A database with up to three connections, which reconnect after errors. Thread-safe.
 
@@ -70,11 +80,12 @@ class Database:
     `transaction` writes, so SQLite never reports a conflict between two transactions.
     """
 
-    def __init__(self, location: str, *, migrates: bool = True) -> None:
+    def __init__(self, location: str, *, migrates: bool = True, creates: bool = True) -> None:
         """Connect and migrate. `location` is a file path or `postgresql://user:password@host/name`.
 
         Raises `BadStore` or `NewerStore` if the store is unusable, and `QueueFull` for a transient
         error. Without `migrates`, the first transaction connects, and the tables stay as they are.
+        Without `creates`, a store that has no tables raises `NoStore`, and stays as it is.
         """
         url = _url(location)
         # An existing file may have jobs, whatever its name.
@@ -82,6 +93,9 @@ class Database:
             raise BadStore(f"FUNKER_STORE: {NOT_A_STORE}", hint=STORE_FORMS_HINT)
         self.is_shared = url.get_backend_name() == "postgresql"
         self.name = name_of(location)
+        # A connection would create the file, and delete the write-ahead log of an empty one.
+        if not creates and (file := file_of(location)) and _is_empty(file):
+            raise NoStore(self.name)
         self._lock = threading.RLock()
         self._connection: sa.Connection | None = None
         self._idle_connections: dict[sa.Engine, sa.Connection] = {}
@@ -98,6 +112,8 @@ class Database:
         try:
             with self.transaction() as connection:
                 self.lock()
+                if not (creates or sa.inspect(connection).has_table(jobs.name)):
+                    raise NoStore(self.name)
                 migrate(connection, self.name)
         except BaseException:
             self.close()
@@ -110,6 +126,17 @@ class Database:
             self._disconnect(self._read_engine)
         with self._urgent_lock:
             self._disconnect(self._urgent_engine)
+
+    def close_for_exit(self) -> None:
+        """Leave an SQLite store whole in its main file, and block all later transactions.
+
+        SQLite merges and deletes its write-ahead log when the last connection closes.
+        """
+        if self.is_shared:
+            return
+        for lock, engine in ((self._lock, self._engine), (self._read_lock, self._read_engine)):
+            lock.acquire()
+            self._disconnect(engine)
 
     @contextlib.contextmanager
     def transaction(self) -> Iterator[sa.Connection]:
@@ -296,6 +323,10 @@ def file_of(location: str) -> Path | None:
     """Return an SQLite store's file, or None for PostgreSQL. Raises `BadStore`."""
     url = _url(location)
     return None if url.get_backend_name() == "postgresql" else Path(str(url.database))
+
+
+def _is_empty(file: Path) -> bool:
+    return not (file.exists() and file.stat().st_size)
 
 
 def distinct_values(

@@ -295,8 +295,8 @@ _mark_running = Prepared(
 
 
 class Store(Database):
-    def __init__(self, location: str) -> None:
-        super().__init__(location)
+    def __init__(self, location: str, *, creates: bool = True) -> None:
+        super().__init__(location, creates=creates)
         self._owner_id = secrets.token_hex(8) if self.is_shared else ""
         self._insert = Prepared(self.insert(jobs).on_conflict_do_nothing().returning(_c.id))
 

@@ -127,7 +127,7 @@ def test_a_directory_in_use_is_refused_and_an_unused_one_is_not(
     assert machine.call("add", x=2, y=3) == 5
 
 
-def test_a_job_store_without_tables_counts_as_none_but_a_damaged_one_does_not(
+def test_a_job_store_that_is_being_created_counts_as_none_but_a_lost_or_damaged_one_does_not(
     backup: Backup, machine: Machine, tmp_path: Path
 ) -> None:
     machine.up()
@@ -142,6 +142,9 @@ def test_a_job_store_without_tables_counts_as_none_but_a_damaged_one_does_not(
     machine.state.jobs.unlink()
     with closing(sqlite3.connect(machine.state.jobs)) as connection:
         connection.execute("PRAGMA journal_mode = WAL")  # the first step of a new job service
+    machine.state.store_marker.touch()
+    assert "is missing or empty" in run(machine, "backup", tmp_path / "a.age").stderr
+    machine.state.store_marker.unlink()
     assert ok(machine, "backup", tmp_path / "a.age", "--json").json["contents"]["jobs"] == 0
     ok(machine, *backup.restore)
     assert ok(machine, "jobs", "result", backup.job).stdout == "3\n"

@@ -260,4 +260,6 @@ def test_a_job_service_that_cannot_start_is_reported(monitor: Monitor) -> None:
     until(lambda: message in monitor.metrics(), "the warning")
     assert message in monitor.ls()
     machine.state.jobs.unlink()
+    until(lambda: "is missing or empty" in monitor.metrics(), "the next warning")
+    machine.funker.ok("up", "--new-jobs")
     until(lambda: monitor.metrics() == "", "the end")

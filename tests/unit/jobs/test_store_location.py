@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import sqlite3
 from pathlib import Path
 
 import pytest
@@ -10,7 +11,9 @@ from funker.backends.job_stores import StoreReport
 from funker.backends.local.control_plane.job_store import LocalJobStores
 from funker.backends.local.control_plane.saved_settings import UpOptions
 from funker.backends.local.state import StateDirectory
+from funker.backup.job_snapshot import has_store
 from funker.jobs import server
+from funker.jobs.db.database import NoStore
 from funker.jobs.move import command
 from funker.jobs.queue.store import NewJob, State, Store
 from funker.jobs.watchdog import StoreErrors
@@ -61,12 +64,46 @@ def test_the_local_backend_does_not_take_an_empty_file_for_the_default_store(tmp
     assert not LocalJobStores(StateDirectory(tmp_path / "state"), {}, saved, new).has_new_store()
 
 
-async def test_the_job_service_creates_no_store_in_an_empty_volume(tmp_path, monkeypatch):
-    monkeypatch.setattr(server, "FILE", tmp_path / "jobs.db")
+def without_tables(file):
+    with contextlib.closing(sqlite3.connect(file)) as connection:
+        connection.execute("PRAGMA journal_mode = WAL")
+
+
+@pytest.mark.parametrize("is_volume", [True, False], ids=["volume", "marker"])
+@pytest.mark.parametrize("lose", [lambda _: None, Path.touch, without_tables])
+async def test_the_job_service_does_not_replace_a_lost_store(
+    tmp_path, monkeypatch, lose, is_volume
+):
+    file, marker = tmp_path / "jobs.db", None if is_volume else tmp_path / "marker"
     monkeypatch.setattr(server, "STORE_CREATION_TIMEOUT_S", 0.0)
-    with pytest.raises(server.NoStore, match="the jobs volume is empty"):
-        await server._open_store(str(server.FILE), asyncio.Event(), StoreErrors())
-    assert not [*tmp_path.iterdir()]
+    if marker:
+        (await server._open_store(str(file), asyncio.Event(), StoreErrors(), marker)).close()
+        file.unlink()
+    else:
+        monkeypatch.setattr(server, "FILE", file)
+    lose(file)
+    with pytest.raises(NoStore, match="is missing or empty"):
+        await server._open_store(str(file), asyncio.Event(), StoreErrors(), marker)
+    assert not has_store(file)
+
+
+def test_a_database_server_that_has_lost_its_tables_gets_no_new_ones(postgres):
+    url = postgres.database()
+    for _ in range(2):
+        with pytest.raises(NoStore):
+            Store(url, creates=False)
+    Store(url).close()
+    Store(url, creates=False).close()
+
+
+def test_the_log_of_an_emptied_file_is_kept(tmp_path):
+    file, log = tmp_path / "jobs.db", tmp_path / "jobs.db-wal"
+    file.touch()
+    log.write_bytes(b"frames")
+    with pytest.raises(NoStore):
+        Store(str(file), creates=False)
+    assert not has_store(file)
+    assert log.read_bytes() == b"frames"
 
 
 async def test_the_job_service_waits_for_a_store_that_is_unavailable(tmp_path, monkeypatch, caplog):

@@ -11,13 +11,16 @@ from funker.jobs import volume
 from funker.jobs.queue.store import NewJob, Store
 
 
+@pytest.mark.parametrize("has_empty_file", [False, True])
 def test_an_empty_volume_gets_a_store_only_on_request(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], has_empty_file: bool
 ) -> None:
     file = tmp_path / "jobs.db"
+    if has_empty_file:
+        file.touch()
     volume.main([], file)
     assert json.loads(capsys.readouterr().out) == {}
-    assert not file.exists()
+    assert file.exists() == has_empty_file
     volume.main(["--new"], file)
     report = json.loads(capsys.readouterr().out)
     assert (report["jobs"], report["open"]) == (0, 0)

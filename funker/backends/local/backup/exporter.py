@@ -20,7 +20,7 @@ from funker.backends.local.state import StateDirectory
 from funker.backends.local.store import FileStore
 from funker.backup.archive_format import Summary
 from funker.backup.errors import BackupError
-from funker.backup.job_snapshot import count_jobs, job_snapshot
+from funker.backup.job_snapshot import count_jobs, has_store, job_snapshot
 from funker.backup.restore_state import require_complete
 from funker.backup.writer import ArchiveWriter
 from funker.progress_log import report_progress
@@ -47,7 +47,7 @@ def export(state: StateDirectory, archive: ArchiveWriter) -> Summary:
             if top.exists()
             for path in _walk(top)
         ]
-        has_jobs = files.has_job_store(state)
+        has_jobs = _has_jobs(state)
         archive.expect(sum(path.lstat().st_size for path in code))
         archive.expect(state.jobs.stat().st_size if has_jobs else 0)
         for header, content in small_files:
@@ -100,6 +100,23 @@ def _header(state: StateDirectory, path: Path, status: os.stat_result) -> tarfil
     return header
 
 
+def _has_jobs(state: StateDirectory) -> bool:
+    """Raises `BackupError` for a lost store, because rotation would replace the good archives."""
+    is_expected = state.store_marker.exists() and not _store_settings(state)
+    if (is_present := has_store(state.jobs)) or not is_expected:
+        return is_present
+    raise BackupError(
+        f"the job store {state.jobs} is missing or empty",
+        hint="Restore it, or start without its jobs: `funker up --new-jobs`.",
+    )
+
+
+def _store_settings(state: StateDirectory) -> list[str]:
+    """Return the variables that name another job store than the one in the state directory."""
+    settings = saved_settings.read(state).settings
+    return [name for name in ("FUNKER_STORE", "FUNKER_STORE_FILE") if name in settings]
+
+
 def _add_jobs(state: StateDirectory, archive: ArchiveWriter) -> int:
     """Add the job store, and return the number of jobs."""
     report_progress("saving the jobs")
@@ -128,7 +145,6 @@ def _count(state: StateDirectory) -> dict[str, int]:
 
 
 def _omitted(state: StateDirectory) -> list[str]:
-    settings = saved_settings.read(state).settings
     volumes = [
         f"the volume {mount.source} of {name}"
         for name, record in state.records().items()
@@ -136,6 +152,5 @@ def _omitted(state: StateDirectory) -> list[str]:
     ]
     return volumes + [
         f"the jobs in the database that {name} names, such as PostgreSQL"
-        for name in ("FUNKER_STORE", "FUNKER_STORE_FILE")
-        if name in settings
+        for name in _store_settings(state)
     ]

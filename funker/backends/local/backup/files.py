@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import sqlite3
 from pathlib import Path
 
 from funker.backends.local.state import StateDirectory
 from funker.backup import stored_key
-from funker.backup.job_snapshot import has_tables
 from funker.backup.restore_state import RestoreMarker
 
 #: The directory in an archive that has the content of the state directory.
@@ -21,6 +19,7 @@ _TRANSIENT = frozenset(
     {
         "controller.json",
         "handouts",
+        "job-store-created",
         "lock",
         "logs",
         "operations",
@@ -37,17 +36,6 @@ _TRANSIENT = frozenset(
 def is_backed_up(name: str) -> bool:
     """Whether an entry at the top of the state directory belongs to a backup."""
     return name not in {*_TRANSIENT, STAGING, _MARKER} and not name.startswith((".", "jobs.db-"))
-
-
-def has_job_store(state: StateDirectory) -> bool:
-    """Whether a job service has created its store, which may be damaged.
-
-    The file exists before its tables do, and `funker up` waits for neither.
-    """
-    try:
-        return state.jobs.exists() and has_tables(state.jobs)
-    except sqlite3.Error:
-        return True
 
 
 def read_public_key(state: StateDirectory) -> str:

@@ -26,7 +26,7 @@ from funker.backends.local.process import remove_tree
 from funker.backends.local.state import StateDirectory
 from funker.backends.local.store import FileStore
 from funker.backup.errors import BadArchive
-from funker.backup.job_snapshot import count_jobs
+from funker.backup.job_snapshot import count_jobs, has_store
 from funker.backup.reader import Archive, Member
 from funker.backup.restore_state import RestoreMarker, needs_import
 from funker.notifications import stored_state
@@ -73,7 +73,7 @@ def _existing(state: StateDirectory) -> list[str]:
         *(f"the secret {path.name}" for path in state.contents("secret").glob("[!.]*")),
     ]
     try:
-        if files.has_job_store(state) and count_jobs(state.jobs):
+        if has_store(state.jobs) and count_jobs(state.jobs):
             existing.append("jobs")
     except sqlite3.Error:
         existing.append("a job store that can't be read")

@@ -56,7 +56,7 @@ def controller_processes(
     overrides = {
         "router": {"FUNKER_LISTEN": state.router_endpoint},
         GATEWAY: {"FUNKER_KEY_FILE": str(state.gateway_key)},
-        "jobs": {"FUNKER_STORE": str(state.jobs)}
+        "jobs": {"FUNKER_STORE": str(state.jobs), "FUNKER_STORE_MARKER": str(state.store_marker)}
         | {name: environ[name] for name in job_service_names if environ.get(name)},
     }
     process_classes = {GATEWAY: GatewayProcess}

@@ -20,6 +20,7 @@ from funker.backends.job_stores import DEFAULT, Action, StoreHistory, StoreRepor
 from funker.backends.local.control_plane import lifecycle, saved_settings
 from funker.backends.local.control_plane.saved_settings import UpOptions
 from funker.backends.local.state import NotUnderstood, StateDirectory
+from funker.backup.job_snapshot import has_store
 from funker.progress_log import report_progress, report_warning
 from funker.spec.parse.store_file import (
     NOT_A_STORE,
@@ -68,8 +69,28 @@ class LocalJobStores:
     def has_new_store(self) -> bool:
         return self._store_of(self._new) not in (None, self._history().in_use)
 
-    def up(self, *, move_jobs: bool) -> list[str]:
-        """Run `lifecycle.up`, and move the jobs first, or warn of them afterwards."""
+    def check_jobs(self, *, move_jobs: bool, new_jobs: bool) -> None:
+        """Raise `ControllerFailed` if `up` would go on without jobs that nobody has given up."""
+        history, store = self._history(), self._store_of(self._new)
+        # The job service checks a database server, which may be unreachable now.
+        is_file = "://" not in history.in_use
+        file = self._state.root / history.in_use if history.in_use else self._state.jobs
+        if new_jobs:
+            if is_file and not self.has_new_store() and has_store(file):
+                raise ControllerFailed(
+                    f"{file} is a job store, which `--new-jobs` doesn't delete",
+                    hint="To start without its jobs, run `funker down`, and move the file away.",
+                )
+        elif is_file and self._state.store_marker.exists() and not has_store(file):
+            raise ControllerFailed(
+                f"the job store {file} is missing or empty",
+                hint="Restore it, or start without its jobs: `funker up --new-jobs`.",
+            )
+        elif store is not None and not move_jobs:
+            job_stores.require_no_jobs_left(self, history, store)
+
+    def up(self, *, move_jobs: bool, new_jobs: bool) -> list[str]:
+        """Run `lifecycle.up`, and move the jobs first, or name those that stay behind."""
         history, store = self._history(), self._store_of(self._new)
         changes = []
         if history.is_moving:
@@ -83,9 +104,10 @@ class LocalJobStores:
         elif move_jobs:
             self._state.create()
             changes = job_stores.move_jobs(self, history, store)
-        elif self.has_new_store() and self._saved.settings == self._new.settings:
-            with lifecycle.stopped(self._state):  # only the content of FUNKER_STORE_FILE is new
-                pass
+        elif new_jobs or self.has_new_store():
+            self._state.create()
+            with lifecycle.stopped(self._state), self._state.translate_errors():
+                self._state.store_marker.unlink(missing_ok=True)
         changes += lifecycle.up(self._state, environ=self._environ, options=self._new)
         if store is not None and not move_jobs:
             # An `up` that fails may have switched without a record.

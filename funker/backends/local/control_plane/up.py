@@ -39,7 +39,9 @@ def prepare(
         "local", saved=saved.variables, environ=environ, overrides=overrides, reset=reset
     )
     plan = plan_up(config, saved, state.root, backup_key)
-    LocalJobStores(state, environ, plan.saved, plan.new).check_location()
+    stores = LocalJobStores(state, environ, plan.saved, plan.new)
+    stores.check_location()
+    stores.check_jobs(move_jobs=config.move_jobs, new_jobs=config.new_jobs)
     if plan.new.https:
         _require_caddy(plan.new, environ)
     if config.backups and plan.options.tests_backups:
@@ -71,7 +73,8 @@ def apply(state: StateDirectory, environ: Mapping[str, str], plan: Plan) -> list
     status = lifecycle.agent_status(state)
     if status and not plan.restarts(status, has_new_store=stores.has_new_store()):
         lines += stalled_processes.restart(state, status)
-    lines += stores.up(move_jobs=plan.options.config.move_jobs)
+    config = plan.options.config
+    lines += stores.up(move_jobs=config.move_jobs, new_jobs=config.new_jobs)
     _remove_unused_secrets(state, plan.options)
     return lines
 

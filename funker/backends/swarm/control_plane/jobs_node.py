@@ -67,6 +67,8 @@ class StoreChoice:
     node: str = ""
     #: Start with an empty store.
     new: bool = False
+    #: With `new`: use a store that exists, because the jobs to give up are in another.
+    keeps_existing: bool = False
     #: Use the most recent store if several nodes have jobs.
     latest: bool = False
 
@@ -175,10 +177,11 @@ def choose(state: ClusterState, choice: StoreChoice) -> Node:
     if choice.node:
         return _named_node(state, choice)
     if choice.new:
-        if (store := state.stores.get(state.saved_node_id)) and store.jobs != 0:
-            raise _has_jobs_error(
-                [node for node in state.nodes if node["ID"] == state.saved_node_id]
-            )
+        if store := state.stores.get(state.saved_node_id):
+            saved = _saved_node(state)
+            if store.jobs != 0 and not choice.keeps_existing:
+                raise _has_jobs_error([saved])
+            return saved
         return _node_without_store(state)
     if state.saved_node_id:
         return _saved_node(state)
@@ -223,7 +226,7 @@ def diagnose(
     )
     if _has_no_store(tasks[-2:], now):
         return ControllerFailed(
-            f"the jobs are missing: their volume on {names} is empty",
+            f"the jobs are missing: their store on {names} is deleted or empty",
             hint="Restore the disk, or a copy of jobs.db. To start without the old jobs: "
             "`funker up --new-jobs`.",
         )

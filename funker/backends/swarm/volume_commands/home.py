@@ -8,19 +8,24 @@ from funker.backends.errors import (
     MissingResource,
     VolumeUnavailable,
 )
+from funker.backends.models import HomeChange
 from funker.backends.operations.manager import Operations
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Node, Service
-from funker.backends.swarm.services.components import component_of
+from funker.backends.swarm.rollout import stop_first
+from funker.backends.swarm.services.components import component_of, is_adopted_service
 from funker.backends.swarm.services.exclusion_label import (
     home_constraints,
 )
+from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.placement import (
     hostname,
 )
 from funker.backends.swarm.services.service_reader import (
     container_of,
     desired_replicas,
+    is_function,
+    policies_of,
 )
 from funker.backends.swarm.temporary_service import runs_once
 from funker.backends.swarm.volume_commands.lookup import (
@@ -32,6 +37,7 @@ from funker.backends.swarm.volume_commands.lookup import (
 from funker.backends.swarm.volume_commands.switch import record_home, switching
 from funker.backends.swarm.volumes import store
 from funker.backends.swarm.volumes.keeper import Keeper
+from funker.backends.swarm.volumes.record import Home, VolumeRecord
 from funker.backends.swarm.volumes.rule import Homes, describe
 from funker.backends.swarm.volumes.survey import Survey
 from funker.progress_log import report_progress, report_warning
@@ -39,7 +45,7 @@ from funker.progress_log import report_progress, report_warning
 
 def set_home(
     engine: Engine, operations: Operations, source: str, node_name: str, *, empty: bool, force: bool
-) -> list[str]:
+) -> HomeChange:
     """See `VolumeManager.set_volume_home`."""
 
     def users() -> list[Service]:
@@ -56,14 +62,12 @@ def set_home(
         _require_content(engine, homes, source, node, users(), empty=empty)
         records = [record for record in homes.records.values() if record.source == source]
         left = [(r, home) for r in records for home in r.homes if home.node_id != node["ID"]]
-        is_new = all(node["ID"] not in record.node_ids for record in records)
-        for record, home in left if is_new and not force else ():
-            if (empty or hostname(node) in record.copies) and not homes.home_problem(record, home):
-                raise VolumeUnavailable(
-                    f"{home.hostname} is available, and has newer data in {source}",
-                    hint=f"`funker volume move {source} {node_name}` takes that along. To leave it "
-                    "behind, add `--force`.",
-                )
+        for record, home in () if force else left:
+            if homes.node(home):
+                raise _leaves_data_error(record, home, node, empty=empty)
+        start_commands = [
+            _stop(engine, each) for each in users() if empty and _scales(engine, each)
+        ]
         if left:
             followers = [each for each in users() if _follows(engine, each)]
             with switching(engine, operations, [source], node, followers):
@@ -77,12 +81,49 @@ def set_home(
             report_warning(f"{service['Spec']['Name']} can't start with it: {obstacle}")
     if not (records or users()):
         report_warning(f"nothing has mounted a {describe(source)} so far: see `funker volume ls`")
-    return sorted({home.hostname for _, home in left})
+    previous = sorted({home.hostname for _, home in left})
+    return HomeChange(tuple(previous), tuple(filter(None, start_commands)))
+
+
+def _leaves_data_error(
+    record: VolumeRecord, home: Home, node: Node, *, empty: bool
+) -> VolumeUnavailable:
+    source, name = record.source, hostname(node)
+    problem = f"{home.hostname} is still in the swarm, and is the home of {source}"
+    if not empty and node["ID"] not in record.node_ids:
+        problem += f", unlike {name} ({record.describe_copy(name)})"
+    return VolumeUnavailable(
+        problem,
+        hint=f"To give up the data on {home.hostname}, add `--force`. To take it along while that "
+        "node is available, use `funker volume move`.",
+    )
+
+
+def _stop(engine: Engine, user: Service) -> str:
+    """Stop a user until further notice. Return the command that starts it, if it needs one."""
+    name, services = user["Spec"]["Name"], Services(engine)
+    replicas = desired_replicas(user["Spec"])
+    if is_function(user):
+        services.change_spec(user, lambda spec: stop_first.scaled_spec(spec, 0))
+        if policies_of(user).active_scale:
+            return f"funker scale {name}=auto"
+        return f"funker scale {name}={replicas}" if replicas else ""
+    services.set_replicas_if(user, 0, lambda _: True)
+    return f"docker service scale {name}={replicas}" if replicas else ""
+
+
+def _scales(engine: Engine, user: Service) -> bool:
+    """Whether Funker sets its replica count."""
+    is_managed = is_function(user) or is_adopted_service(user) or _follows(engine, user)
+    return is_managed and _is_replicated(engine, user)
+
+
+def _is_replicated(engine: Engine, user: Service) -> bool:
+    return desired_replicas(user["Spec"]) is not None and not runs_once(engine, user)
 
 
 def _follows(engine: Engine, user: Service) -> bool:
-    is_replicated = desired_replicas(user["Spec"]) is not None and not runs_once(engine, user)
-    return is_replicated and bool(home_constraints(user["Spec"]))
+    return _is_replicated(engine, user) and bool(home_constraints(user["Spec"]))
 
 
 def _require_content(

@@ -81,6 +81,7 @@ def _report(
         homes=tuple(own),
         users=tuple(sorted(service["Spec"]["Name"] for service in users)),
         copies=tuple(sorted(copies)),
+        copy_ages={name: record.describe_copy(name) for name in sorted(copies)},
         incomplete=tuple(sorted(copies & record.incomplete)),
         status=status,
         problem=str(problem).replace("its", "the", 1)

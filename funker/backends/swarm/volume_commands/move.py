@@ -133,7 +133,7 @@ def _origin(plan: _Plan) -> Node:
     first = plan.records[0]
     for record, mount in zip(plan.records, plan.mounts, strict=True):
         source, data = record.source, describe(record.source)
-        choose = f"`funker volume home {source} NODE`"
+        choose = f"`funker volume home {source} NODE --force`"
         if not holder.is_plain(mount):
             hint = f"Stop its users, copy its files yourself, and run {choose}."
             raise VolumeUnavailable(f"the {data} isn't in a directory of Docker's", hint=hint)

@@ -7,6 +7,7 @@
 from __future__ import annotations
 
 import contextlib
+import time
 from collections.abc import Iterator, Sequence
 
 from funker.backends.errors import (
@@ -99,7 +100,8 @@ def record_home(engine: Engine, source: str, node: Node) -> None:
     homes = store.load(engine)
     separate = [each for each in homes.records.values() if each.source == source and each.user]
     others = {home.hostname for record in separate for home in record.homes}
-    store.change(engine, source, lambda record: record.moved_to(home_on(node), others))
+    now = time.time()
+    store.change(engine, source, lambda record: record.moved_to(home_on(node), others, now=now))
     for record in separate:
         store.remove(engine, record)
     outdated = [HOME_PREFIX + record.key for record in separate]

@@ -104,7 +104,7 @@ def _check_unknown(survey: Survey, source: str, nodes: Sequence[Node]) -> None:
         )
     report_note(
         f"{_names(nodes)} can't be searched for an existing {describe(source)}. If your data "
-        f"is there, run `funker volume home {source} NODE`"
+        f"is there, run `funker volume home {source} NODE --force`"
     )
 
 

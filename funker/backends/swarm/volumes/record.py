@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+from datetime import UTC, datetime
 from typing import Literal
 
 from pydantic import BaseModel, Field
@@ -52,6 +53,8 @@ class VolumeRecord(Record, frozen=True):
     homes: tuple[Home, ...] = ()
     #: The host names of earlier homes.
     copies: frozenset[str] = frozenset()
+    #: When each of them stopped being the home, in Unix time. Not stored up to release 0.4.0.
+    home_until: dict[str, float] = {}
     #: The host names of the destinations of cancelled moves.
     incomplete: frozenset[str] = frozenset()
 
@@ -63,14 +66,26 @@ class VolumeRecord(Record, frozen=True):
     def node_ids(self) -> set[str]:
         return {home.node_id for home in self.homes}
 
-    def moved_to(self, home: Home, other_copies: set[str]) -> VolumeRecord:
-        copies = (self.copies | other_copies | {each.hostname for each in self.homes}) - {
-            home.hostname
+    def moved_to(self, home: Home, other_homes: set[str], *, now: float) -> VolumeRecord:
+        left = other_homes | {each.hostname for each in self.homes}
+        home_until = self.home_until | dict.fromkeys(left, now)
+        home_until.pop(home.hostname, None)
+        changes = {
+            "homes": (home,),
+            "copies": (self.copies | left) - {home.hostname},
+            "home_until": home_until,
+            "incomplete": self.incomplete - {home.hostname},
         }
-        incomplete = self.incomplete - {home.hostname}
-        return self.model_copy(
-            update={"homes": (home,), "copies": copies, "incomplete": incomplete}
-        )
+        return self.model_copy(update=changes)
+
+    def describe_copy(self, hostname: str) -> str:
+        """Return how old the data is on a node that isn't a home."""
+        if hostname in self.incomplete:
+            return "incomplete"
+        if hostname in self.home_until:
+            until = datetime.fromtimestamp(self.home_until[hostname], UTC)
+            return f"home until {until:%Y-%m-%d %H:%M} UTC"
+        return "an earlier home" if hostname in self.copies else "never the home"
 
 
 class Move(Record, frozen=True):

@@ -185,17 +185,20 @@ class Homes:
         source, node = record.source, self.node(home)
         name = hostname(node) if node else home.hostname
         data, command = f"its {describe(source)}", f"funker volume home {source}"
-        elsewhere = f"To use another copy, run `{command} NODE`, with `--empty` if there is none"
         if node is None:
-            return Finding(f"{data} is on {name}, which has left the swarm", elsewhere)
+            fix = f"To use another copy, run `{command} NODE`, with `--empty` if there is none"
+            return Finding(f"{data} is on {name}, which has left the swarm", fix)
         if spec and node not in self.allowed(spec):
             return Finding(
                 f"{data} is on {name}, which its constraints or its image rule out",
                 f"Allow {name}, and use `funker volume move {source} NODE`. If you have copied "
-                f"the data: `{command} NODE`. A cache can have the label {SHARED_VOLUMES}=true",
+                f"the data: `{command} NODE --force`. A cache can have the label "
+                f"{SHARED_VOLUMES}=true",
             )
         if state := _AWAY.get(node_state(node)):
-            fix = f"Wait until {name} is back. {elsewhere}"
+            fix = f"To make it available, run `docker node update --availability active {name}`"
+            if state == "down":
+                fix = f"Wait until {name} is back. If it is lost, run `docker node rm {name}`"
             return Finding(f"{data} is on {name}, which is {state}", fix)
         if home.is_replaced:
             fix = f"Restore its files and run `{command} {name}`, or add `--empty` to start anew"
@@ -238,8 +241,8 @@ class Homes:
                 where = f"on {_names(record)}" + (", unlike its other users" if record.user else "")
                 yield (
                     f"each node has a {describe(record.source)} of its own, and {spec['Name']} "
-                    f"uses it {where}. `funker volume home {record.source} NODE` chooses one. If "
-                    f"each may have its own, add the label {SHARED_VOLUMES}=true"
+                    f"uses it {where}. `funker volume home {record.source} NODE --force` chooses "
+                    f"one. If each may have its own, add the label {SHARED_VOLUMES}=true"
                 )
         if ADDED_LABEL in (spec.get("Labels") or {}):
             yield (

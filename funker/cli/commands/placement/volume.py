@@ -42,10 +42,7 @@ def list_volumes(
     items = [asdict(report) for report in reports]
     if output_format is Format.TABLE:
         for item in items:
-            item["copies"] = [
-                f"{node} (incomplete)" if node in item["incomplete"] else node
-                for node in item["copies"]
-            ]
+            item["copies"] = [f"{node} ({age})" for node, age in item["copy_ages"].items()]
             for column in ("homes", "users", "copies"):
                 item[column] = ", ".join(item[column]) or None
     output.data(output.render(items, output_format, columns=_COLUMNS))
@@ -60,10 +57,10 @@ def home(
     name: _Name,
     node: _Node,
     empty: Annotated[
-        bool, typer.Option("--empty", help="Start without data, on a node that has none.")
+        bool, typer.Option("--empty", help="Use a node without data, and leave the users stopped.")
     ] = False,
     force: Annotated[
-        bool, typer.Option("--force", help="Switch even if an available home has newer data.")
+        bool, typer.Option("--force", help="Leave a home that is still in the swarm, and its data.")
     ] = False,
 ) -> None:
     """Use a node's copy of a volume, as after the loss of a disk.
@@ -71,10 +68,13 @@ def home(
     Nothing is copied or deleted, so you can switch back to the previous node.
     """
     with output.progress():
-        previous = backend_of(ctx).set_volume_home(name, node, empty=empty, force=force)
+        change = backend_of(ctx).set_volume_home(name, node, empty=empty, force=force)
     output.data(f"the home of {name} is {node}\n")
-    if previous:
-        output.note(f"Its data on {' and '.join(previous)} stays there, unused")
+    if change.previous:
+        output.note(f"Its data on {' and '.join(change.previous)} stays there, unused")
+    if change.start_commands:
+        commands = " && ".join(change.start_commands)
+        output.note(f"Its users are stopped. Restore any files, and then run `{commands}`")
 
 
 @app.command()

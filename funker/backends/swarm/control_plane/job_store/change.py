@@ -1,4 +1,4 @@
-"""The job store's part of a `funker up`: warns of jobs that stay behind, or moves them.
+"""The job store's part of a `funker up`: refuses to leave jobs behind, or moves them.
 
 A store is identified by the secret with its URL (see `url_secrets`), or is the volume.
 """
@@ -61,6 +61,28 @@ class SwarmJobStores:
     def has_chosen_node(self) -> bool:
         """Whether a move has applied the user's choice of the volume's node."""
         return self._has_switched and self._new_node is not None
+
+    @property
+    def may_change(self) -> bool:
+        """Whether the job service may get another store. Its secret can't change while it runs."""
+        if self._service is None:
+            return not self._is_first_up
+        was_in_database = jobs_node.in_database(self._service["Spec"])
+        return was_in_database != jobs_node.in_database(self._specs["jobs"])
+
+    @property
+    def leaves_database(self) -> bool:
+        was_in_database = self._stored is not None and self._stored.in_use != DEFAULT
+        return was_in_database and not jobs_node.in_database(self._specs["jobs"])
+
+    def require_no_jobs_left(self) -> None:
+        """Raises `ControllerFailed`. The network must exist."""
+        history = self._stored or StoreHistory(in_use=DEFAULT)
+        try:
+            job_stores.require_no_jobs_left(self, history, self._store_of_secret())
+        except BackendError:
+            self._remove_unused_secrets()
+            raise
 
     def warn_of_jobs_left(self) -> None:
         """Call this after the controller was updated, so that the old store no longer changes."""

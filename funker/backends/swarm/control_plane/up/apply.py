@@ -55,12 +55,17 @@ def apply(engine: Engine, plan: Plan) -> list[str]:
         port_conflicts = checks.check_ports(engine, plan)
         lines = [*checks.test_backups(engine, plan), *checks.test_urls(engine, plan)]
         stores = SwarmJobStores(engine, plan.stack, plan.state.services, config.store_url)
-        choice = jobs_node.StoreChoice(node=config.jobs_node, new=config.new_jobs)
+        choice = jobs_node.StoreChoice(
+            node=config.jobs_node, new=config.new_jobs, keeps_existing=stores.leaves_database
+        )
         if config.move_jobs:
             lines += _ensure_networks(engine, plan, ())[1]  # the database may be on one
             lines += stores.move_jobs(choice)
             if stores.has_chosen_node:
                 choice = jobs_node.StoreChoice()
+        elif stores.may_change and not config.new_jobs:
+            lines += _ensure_networks(engine, plan, ())[1]
+            stores.require_no_jobs_left()
         lines += jobs_node.label_node(engine, specs, choice)
         before = components.services_by_component(engine)
         with (

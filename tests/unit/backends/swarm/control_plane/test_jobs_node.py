@@ -150,7 +150,7 @@ def test_an_empty_volume_is_a_problem_while_the_process_tries_again() -> None:
     tasks = [a_task("failed", 1, "non-zero exit (3)", code=3), a_task("running", 2)]
     problem = diagnose(SERVICE, tasks, [jobs_node], now=3)
     assert problem is not None
-    assert "volume on one is empty" in problem.message
+    assert "store on one is deleted or empty" in problem.message
     assert diagnose(SERVICE, tasks, [jobs_node], now=60) is None, "its disk was put back"
 
 

@@ -259,7 +259,43 @@ def test_a_new_user_goes_to_the_home_and_is_refused_while_that_is_away(swarm, ne
     swarm.play("down")
     with pytest.raises(VolumeUnavailable, match="on b, which is down") as raised:
         claim(swarm.engine, new)
-    assert "`funker volume home data NODE`" in raised.value.hint
+    assert "funker volume home" not in raised.value.hint
+
+
+@pytest.fixture
+def set_home(swarm, monkeypatch):
+    """Runs `funker volume home data c` for an app whose volume has moved from c to b."""
+
+    def run(*, empty=False, force=False):
+        monkeypatch.setattr(Survey, "content", lambda *_: {"c": "empty" if empty else "files"})
+        return Swarm(swarm.engine).set_volume_home("data", "c", empty=empty, force=force)
+
+    swarm.run(app(), "c")
+    swarm.play()
+    record_home(swarm.engine, "data", swarm.node("b"))
+    swarm.replicas["app"] = ""
+    return run
+
+
+@pytest.mark.parametrize("empty", [False, True])
+@pytest.mark.parametrize("steps", ["", "unknown", "down", "pause", "drain", "drain prune active"])
+def test_leaving_a_home_that_is_in_the_swarm_needs_force(swarm, set_home, steps, empty):
+    swarm.play(*steps.split())
+    with pytest.raises(VolumeUnavailable, match="b is still in the swarm") as raised:
+        set_home(empty=empty)
+    assert ("unlike c (home until 20" in raised.value.message) != empty
+    assert swarm.homes.record("data").node_ids == {"b"}
+    assert set_home(empty=empty, force=True).previous == ("b",)
+    assert [*swarm.homes.record("data").home_until] == ["b"]
+
+
+@pytest.mark.parametrize(("empty", "commands"), [(False, ()), (True, ("funker scale app=1",))])
+def test_after_the_home_has_left_the_users_start_only_on_a_copy(swarm, set_home, empty, commands):
+    swarm.nodes.remove(swarm.node("b"))
+    assert "`funker volume home data NODE`" in swarm.homes.obstacle(swarm.spec()).fix
+    assert set_home(empty=empty).start_commands == commands
+    swarm.play()
+    assert swarm.spec()["Mode"]["Replicated"]["Replicas"] == (0 if empty else 1)
 
 
 @pytest.mark.parametrize(
@@ -385,7 +421,7 @@ def test_a_new_volume_goes_to_a_node_that_has_room_for_its_function(swarm):
     [
         ("b", ["node.hostname==b"], None, ""),
         ("b", [], "--constraint-add node.hostname==b app", "ac"),
-        ("b", ["node.hostname==c"], "`funker volume home data NODE`", ""),
+        ("b", ["node.hostname==c"], "`funker volume home data NODE --force`", ""),
         ("gone", ["node.hostname==c"], "has left the swarm", ""),
         ("", ["node.hostname==c"], None, ""),
         ("", [], "doesn't know which node", ""),
