@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+from base64 import b64encode
 from collections.abc import Sequence
 from typing import Any, NotRequired, TypedDict
 
 from funker.client.builtin_request import BuiltinRequest
-from funker.client.jobs_api import JobStatus, Submitted
+from funker.client.jobs_api import CompletedStep, JobStatus, Submitted
 from funker.protocol.key_permissions import JOBS
 
 #: How many of the newest jobs in each state are searched. Other queries wait during a search.
@@ -33,7 +34,14 @@ class ScheduleStatus(TypedDict):
 
 
 class Retried(TypedDict):
+    #: The selected jobs that aren't skipped.
     retried: int
+    #: Their parents and children that run again, too. This and all other counts are omitted if 0.
+    relatives: NotRequired[int]
+    #: Children that run again only if their parent's replay waits for them.
+    deferred: NotRequired[int]
+    #: Children that were skipped, because their parent has handled the failure, or is cancelled.
+    handled: NotRequired[int]
     #: Jobs whose key no longer exists, and which now belong to the caller.
     taken_over: NotRequired[int]
     #: Jobs that were skipped, because a later one has their debounce key.
@@ -130,8 +138,16 @@ def inspect(id: str) -> BuiltinRequest[dict[str, Any]]:
     return BuiltinRequest(JOBS, "inspect", id=id)
 
 
-def retry(ids: Sequence[str], *, function: str = "") -> BuiltinRequest[Retried]:
-    return BuiltinRequest(JOBS, "retry", ids=ids, function=function)
+def retry(
+    ids: Sequence[str], *, function: str = "", force: bool = False
+) -> BuiltinRequest[Retried]:
+    return BuiltinRequest(JOBS, "retry", ids=ids, function=function, force=force or None)
+
+
+def record(id: str, name: str, content_type: str, body: bytes) -> BuiltinRequest[CompletedStep]:
+    """Record the result of a step, in place of its handler."""
+    encoded = b64encode(body).decode()
+    return BuiltinRequest(JOBS, "record", id=id, name=name, body=encoded, content_type=content_type)
 
 
 def remove(ids: Sequence[str], *, function: str = "") -> BuiltinRequest[Removed]:
@@ -147,8 +163,8 @@ def count(*, function: str = "") -> BuiltinRequest[dict[str, int]]:
     return BuiltinRequest(JOBS, "count", function=function)
 
 
-def cancel_all(function: str, *, children: bool = False) -> BuiltinRequest[Cancelled]:
-    return BuiltinRequest(JOBS, "cancel_all", function=function, children=children or None)
+def cancel_all(function: str) -> BuiltinRequest[Cancelled]:
+    return BuiltinRequest(JOBS, "cancel_all", function=function)
 
 
 def cancel_waiting(functions: Sequence[str]) -> BuiltinRequest[object]:

@@ -83,12 +83,9 @@ class Job:
             steps += page
         return steps
 
-    def cancel(self, *, children: bool = False) -> dict[str, Any]:
-        """Cancel the job, even if it is running. Returns the job's status afterwards.
-
-        With `children`, also cancels its child jobs, and theirs.
-        """
-        return dict(self._send(jobs_api.cancel(self.id, children=children)))
+    def cancel(self) -> dict[str, Any]:
+        """Cancel the job and its descendants, even if they run. Returns its status afterwards."""
+        return dict(self._send(jobs_api.cancel(self.id)))
 
     def result(self, timeout: float | None = None) -> Any:
         """Wait for the job to finish, and return its result.

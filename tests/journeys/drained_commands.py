@@ -52,6 +52,7 @@ REFUSING = {
     },
     "jobs transfer": "jobs transfer order-1 --to users",
     "jobs signal": "jobs signal order-1 approved",
+    "jobs record": "jobs record order-1 charge",
     "keys create": "keys create another --call echo",
     "keys rotate": "keys rotate echo",
     "keys shared": "keys shared",

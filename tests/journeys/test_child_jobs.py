@@ -170,17 +170,16 @@ def test_jobs_are_cancelled_with_their_descendants_and_in_bulk(platform) -> None
         return funker.call("funker.jobs", do="count", function=function)["waiting"]
 
     platform.funker.ok("jobs", "cancel", "--function", "part", "-y")
-    alone, with_children = (funker.submit("python", do="tree", count=1) for _ in range(2))
+    first, _ = (funker.submit("python", do="tree", count=1) for _ in range(2))
     until(lambda: (waiting("part"), waiting("python")) == (8, 6), "both trees")
-    assert "cancelled_children" not in alone.cancel()
-    assert with_children.cancel(children=True)["cancelled_children"] == 6
-    assert (waiting("part"), waiting("python")) == (4, 2)
+    assert first.cancel()["cancelled_children"] == 6
+    assert (waiting("part"), waiting("python")) == (4, 3)
 
     refused = platform.funker("jobs", "cancel", "--function", "python")
-    assert "Cancel 2 unfinished jobs of python" in refused.stderr
-    assert waiting("python") == 2
-    cancelled = platform.funker.ok("jobs", "cancel", "--function", "python", "--children", "-y")
-    assert cancelled.stdout.strip() == "2"
+    assert "Cancel 3 unfinished jobs of python" in refused.stderr
+    assert waiting("python") == 3
+    cancelled = platform.funker.ok("jobs", "cancel", "--function", "python", "-y")
+    assert cancelled.stdout.strip() == "3"
     assert (waiting("part"), waiting("python")) == (0, 0)
 
 
@@ -199,10 +198,10 @@ def test_a_function_cancels_only_its_own_jobs_in_bulk(platform) -> None:
 import funker
 def handle():
     funker.function("part").later(delay="1d").submit()
-    return funker.call("funker.jobs", do="cancel_all", function="part", children=True)
+    return funker.call("funker.jobs", do="cancel_all", function="part")
 """
     platform.funker.ok("deploy", platform.write(code, "tenant"), "--isolation", "none")
     other = funker.function("part").later(delay="1d").submit()
-    assert funker.call("tenant") == {"cancelled": 1, "cancelled_children": 0}
+    assert funker.call("tenant") == {"cancelled": 1}
     assert other.status()["state"] == "waiting"
     other.cancel()

@@ -104,8 +104,9 @@ def test_commands_change_only_the_job_that_was_meant(local_platform):
     assert b"although it is done? [y/N]" in os.read(keyboard, 4096)
     os.close(keyboard)
     os.close(terminal)
-    retried = funker.ok("jobs", "retry", job)
-    assert (retried.stdout, "is already done" in retried.stderr) == ("1\n", True)
+    refused = funker("jobs", "retry", job)
+    assert (refused.code, "although it is done" in refused.stderr) == (2, True)
+    assert funker.ok("jobs", "retry", job, "--yes").stdout == "1\n"
     assert "These are the newest 1 of" in funker.ok("jobs", "ls", "meant", "-n", "1").stderr
 
 

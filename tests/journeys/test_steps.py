@@ -192,7 +192,7 @@ def test_a_job_waits_for_a_signal_and_resumes_in_the_next_version(platform: Plat
 
     lost, resumed = submit(platform, "order", "within"), submit(platform, "order", "between")
     assert "the step 'charge' may have run" in until_job(platform, lost, state="lost")["error"]
-    platform.funker.ok("jobs", "signal", lost, "charge", "found in the bank")
+    platform.funker.ok("jobs", "record", lost, "charge", "found in the bank")
     platform.funker.ok("jobs", "retry", lost)
     assert (result(platform, lost), effects(platform, lost)) == ("found in the bank", {"charge": 1})
     assert result(platform, resumed) == "thanked"
@@ -364,7 +364,7 @@ def test_a_grant_allows_signals_to_the_jobs_of_one_function_and_nothing_else(
     other = submit(shop, "shop", "order")
     until_job(shop, job, awaits="approved")
     assert "webhook needs funker.signal:FUNCTION" in send(other, "approved").stderr
-    assert "may only send signals" in send(job, "charge").stderr
+    assert "a signal completes only a wait" in send(job, "charge").stderr
     assert send(job, "thanks").stdout.strip() == "true"  # too early to tell that it is a step
 
     token = shop.funker.ok("keys", "create", "bank", "--call", grants, "--json").json["token"]
@@ -485,7 +485,7 @@ def test_function_retries_unstorable_results_and_progress_in_each_language(
 
     unstorable = start("unstorable")
     assert "the step 'work' has run, but" in until_job(shop, unstorable, state="lost")["error"]
-    shop.funker.ok("jobs", "signal", unstorable, "work", "recorded")
+    shop.funker.ok("jobs", "record", unstorable, "work", "recorded")
     shop.funker.ok("jobs", "retry", unstorable)
     assert (result(shop, unstorable), result(shop, start("flaky"))) == ("recorded", "sent")
     runs = [(tmp_path / do).read_text().count("ran") for do in ("unstorable", "flaky")]

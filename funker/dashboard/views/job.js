@@ -58,8 +58,8 @@ function Step({ step, job, reload }) {
   const label = failure?.has_run ? "has run" : step.may_have_run ? "may have run" : step.may_be_unread ? "may be unread" : { dead: "failed", waiting: kind === "sleep" ? "sleeping" : "waiting" }[state] ?? state;
   const detail = failure?.message ?? step.omitted ?? (state === "waiting" && until ? `until ${clock(seconds(until), { isBrief: true })}` : step.value === null ? "" : displayText(step));
   const action = async () => {
-    const { is_new } = await callBuiltin("jobs", { do: "answer", id: job.id, name, body: base64(asJson(typed)) });
-    if (!is_new) throw new Error("Ignored, because another signal came first");
+    const { is_new } = await callBuiltin("jobs", { do: isUnknown ? "record" : "answer", id: job.id, name, body: base64(asJson(typed)) });
+    if (!is_new) throw new Error("Ignored, because another value came first");
     await reload();
   };
   return html`
@@ -69,8 +69,8 @@ function Step({ step, job, reload }) {
       <span class="truncate" title=${detail}>${detail}</span>
       ${acceptsSignal ? html`
         <span class="confirm">
-          <input aria-label="Signal value for ${name}, as JSON or text" value=${typed} onInput=${(event) => setTyped(event.target.value)} />
-          <${Confirm} main text="Signal" prompt="Only the first signal counts." action=${action} />
+          <input aria-label="${isUnknown ? "Result" : "Signal value"} for ${name}, as JSON or text" value=${typed} onInput=${(event) => setTyped(event.target.value)} />
+          <${Confirm} main text=${isUnknown ? "Record" : "Signal"} prompt=${isUnknown ? "A retry then skips the step." : "Only the first signal counts."} action=${action} />
         </span>`
         : html`<span class="soft">${ended_at && kind && duration(1000 * (seconds(ended_at) - seconds(begun_at)))}</span>`}
     </li>`;

@@ -62,10 +62,11 @@ export function JobsPage({ query, me }) {
 
 // The page may be seconds old, so these actions report what the job service has done.
 const retry = (ids, reload) => async () => {
-  const { retried, superseded, taken_over, too_large = 0, may_have_run = 0 } = await callBuiltin("jobs", { do: "retry", ids, bulk: ids.length > 1 });
+  const { retried, superseded, taken_over, handled, too_large = 0, may_have_run = 0 } = await callBuiltin("jobs", { do: "retry", ids, bulk: ids.length > 1 });
   await reload();
   const skipped = too_large + may_have_run;
   if (skipped) return `Skipped ${count(skipped, "job")} that may have run. Retry each on its own page`;
+  if (handled) return `Skipped ${count(handled, "job")} whose failure the parent has handled`;
   if (taken_over) return "Retrying with your permissions, because its key is gone";
   return retried ? "Retrying" : superseded ? "Superseded by a later job" : "Already retried";
 };

@@ -25,32 +25,32 @@ CANCEL_TIMEOUT_S = 5.0
 
 
 class Cancel(SingleJobRequest):
-    """Cancel a job, and return its status.
+    """Cancel a job and its descendants, and return its status.
 
-    With `children`, also cancels its descendants, and counts them in `cancelled_children`.
-    `unconfirmed` is the number of counted jobs that aren't known to have stopped, if there are any.
+    `cancelled_children` counts the descendants, and `unconfirmed` those of them that aren't known
+    to have stopped. Each is omitted if there are none.
     """
 
     do = "cancel"
+    #: Ignored. Clients up to release 0.4.0 send it.
     children: bool = False
 
     async def handle(self, jobs: JobsContext, call: Call) -> object:
         job = await jobs.find(self.id, call.caller)
         deadline = time.monotonic() + CANCEL_TIMEOUT_S
         await _cancel(jobs, [job.id], deadline, count_as="cancelled")
-        counts = await _cancel_descendants(jobs, [job.id], deadline) if self.children else {}
+        counts = await _cancel_descendants(jobs, [job.id], deadline)
         return serialize.describe(await jobs.find(job.id, call.caller)) | counts
 
 
 class CancelAll(JobsRequest):
     """Cancel a function's unfinished jobs, and return how many were `cancelled`.
 
-    `children` and `unconfirmed` are as in `Cancel`.
+    Their descendants are cancelled and counted as in `Cancel`.
     """
 
     do = "cancel_all"
     function: str = Field(min_length=1)
-    children: bool = False
 
     async def handle(self, jobs: JobsContext, call: Call) -> object:
         caller = await jobs.visible_owner(call.caller)
@@ -65,13 +65,12 @@ class CancelAll(JobsRequest):
         ids = await jobs.store_thread.run(unfinished)
         deadline = time.monotonic() + CANCEL_TIMEOUT_S
         counts = await _cancel(jobs, ids, deadline, count_as="cancelled")
-        if self.children:
-            counts.update(await _cancel_descendants(jobs, ids, deadline))
+        counts.update(await _cancel_descendants(jobs, ids, deadline))
         return dict(counts)
 
 
 class CancelWaiting(JobsRequest):
-    """Cancel all waiting jobs of removed functions, without sending callbacks."""
+    """Cancel all waiting jobs of removed functions without callbacks, and their descendants."""
 
     do = "cancel_waiting"
     functions: tuple[str, ...] = Field(max_length=1000)
@@ -89,6 +88,7 @@ class CancelWaiting(JobsRequest):
 
         for id in (cancelled := await jobs.store_thread.run(cancel)):
             jobs.runner.notify_ended(id)
+        await _cancel_descendants(jobs, cancelled, deadline=0.0)
         return {"cancelled": len(cancelled)}
 
 
@@ -96,14 +96,14 @@ async def _cancel_descendants(
     jobs: JobsContext, ids: Sequence[str], deadline: float
 ) -> Counter[str]:
     """Cancel one generation after the other, so that no parent reacts to a cancelled child."""
-    counts = Counter(cancelled_children=0)
+    counts = Counter[str]()
     known = set(ids)
     while ids:
         batches = await in_batches(jobs, ids, descendants.children_of)
         ids = [*dict.fromkeys(id for batch in batches for id in batch if id not in known)]
         known.update(ids)
         counts.update(await _cancel(jobs, ids, deadline, count_as="cancelled_children"))
-    return counts
+    return +counts
 
 
 async def _cancel(

@@ -6,7 +6,6 @@ import asyncio
 import json
 import math
 import time
-from collections import Counter
 from collections.abc import Sequence
 from hashlib import blake2b
 from typing import Annotated, Any
@@ -27,7 +26,7 @@ from funker.jobs.api.context import (
     encode_field,
     in_batches,
 )
-from funker.jobs.queue import callbacks, serialize, steps
+from funker.jobs.queue import callbacks, serialize, tree_retry
 from funker.jobs.queue import owners as job_owners
 from funker.jobs.queue import retries as job_retries
 from funker.jobs.queue import search as job_search
@@ -299,46 +298,48 @@ class _BulkRequest(JobsRequest):
 
 
 class Retry(_BulkRequest):
-    """Run finished jobs again.
+    """Run finished jobs again, with their trees. Returns a `jobs_admin_api.Retried`.
 
     If a job is listed in `ids` without `bulk`, and its key has been revoked, it is transferred to
-    the caller. The result's `taken_over` counts these jobs. `superseded`, `too_large` and
-    `may_have_run` count the skipped ones (see `Store.unsafe_to_restart`). Each is omitted if there
-    are none.
+    the caller.
     """
 
     do = "retry"
     #: Whether `ids` is a group whose jobs nobody has checked, like those of a `function`.
     bulk: bool = False
+    #: Whether a child in `ids` runs again although its parent has handled its failure.
+    force: bool = False
 
     async def handle(self, jobs: JobsContext, call: Call) -> object:
         listed = await _find_jobs(jobs.without_admission(), self.ids, call.caller)
-        are_named = bool(listed) and not self.bulk
         # Taking over a whole group would run unreviewed jobs that a revoked key has submitted.
-        named = listed if are_named else []
+        named = [] if self.bulk else listed
         new_owner = await jobs.new_owner(call.caller)
         owners = {job.caller for job in named} - {call.caller, new_owner, ""}
         revoked = {owner for owner in owners if not await jobs.history.grants(owner)}
-        orphans = [job.id for job in named if job.caller in revoked and job.state in FINAL]
-        lost = {job.id for job in listed if job.state == State.LOST}
+        orphans = {job.id for job in named if job.caller in revoked}
+        retry = tree_retry.TreeRetry(
+            jobs.runner.policies,
+            named=[job.id for job in named],
+            owner=await jobs.visible_owner(call.caller),
+            is_forced=self.force,
+        )
 
-        def restart(store: Store, ids: Sequence[str]) -> Counter[str]:
-            skipped = store.unsafe_to_restart(ids, are_named=are_named)
-            if not are_named:
-                timed_out = steps.unsafe_after_timeout(store, ids, jobs.runner.policies)
-                skipped |= dict.fromkeys(timed_out | lost.intersection(ids), "may_have_run")
-            ids = [id for id in ids if id not in skipped]
-            taken_over = job_owners.transfer(store, [*{*ids}.intersection(orphans)], new_owner)
-            retried = store.restart(ids, time.time())
-            return Counter(skipped.values()) + Counter(retried=retried, taken_over=taken_over)
+        def restart(store: Store, ids: Sequence[str]) -> tuple[dict[str, str], int]:
+            outcomes = retry.run(store, ids, time.time())
+            taken = [id for id in orphans if outcomes.get(id) in tree_retry.RETRIED]
+            return outcomes, job_owners.transfer(store, taken, new_owner)
 
         selected_ids = [job.id for job in listed] or await self._selected_ids(jobs, call)
         if jobs.admission is not None:
-            batches = await in_batches(jobs, selected_ids, _functions_and_callbacks)
-            await jobs.require_admission(name for batch in batches for name in batch)
-        counts = await in_batches(jobs, selected_ids, restart)
+            names = await in_batches(jobs, selected_ids, _functions_and_callbacks)
+            await jobs.require_admission(name for batch in names for name in batch)
+        batches = await in_batches(jobs, selected_ids, restart)
         jobs.runner.wake()
-        return {"retried": 0, **sum(counts, Counter[str]())}
+        outcomes = {id: outcome for batch, _ in batches for id, outcome in batch.items()}
+        counts = tree_retry.summary(outcomes, set(selected_ids))
+        taken_over = sum(count for _, count in batches)
+        return counts | {"taken_over": taken_over} if taken_over else counts
 
 
 class Transfer(JobsRequest):

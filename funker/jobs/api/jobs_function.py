@@ -55,6 +55,7 @@ REQUESTS: Mapping[str, type[JobsRequest]] = {
         step_requests.Fail,
         step_requests.Progress,
         step_requests.Answer,
+        step_requests.Record,
         step_requests.Steps,
     )
 }

@@ -158,7 +158,7 @@ def _after_error(
     if progress.open_step and not job.idempotent:
         error["message"] = (
             f"the step {progress.open_step!r} may have run: {outcome.message}\nCheck whether it "
-            "did. If so, record its result with `funker jobs signal`. Then run `funker jobs retry`."
+            "did. If so, record its result with `funker jobs record`. Then run `funker jobs retry`."
         )
         return Transition(State.LOST, failures=failures + 1, error=error)
     if outcome.status:

@@ -177,7 +177,9 @@ def reserve_for_wait(store: Store, job: Job, now: float, name: str) -> None:
         options = json.dumps({"only_for": "wait"})
         step_rows.put(store, None, Step(job.id, name, begun_at=now, options=options))
     elif stored.kind not in ("", "wait"):
-        raise SpecError("name", f"{name!r} is a {stored.kind}, and this key may only send signals")
+        hint = f"`funker jobs record {job.id} {name!r} VALUE` records its result."
+        problem = f"{name!r} is a {stored.kind}, and a signal completes only a wait"
+        raise SpecError("name", problem, hint=hint)
 
 
 def complete(
@@ -331,7 +333,7 @@ def _with_interrupted_step(ended: Transition, job: Job, name: str) -> Transition
     error["message"] = (
         f"the step {name!r} may have run: it was cancelled when the job failed with "
         f"{error.get('message')}\nCheck whether it did. If so, record its result with "
-        f"`funker jobs signal {job.id} {name!r} VALUE`. Then run `funker jobs retry`, which would "
+        f"`funker jobs record {job.id} {name!r} VALUE`. Then run `funker jobs retry`, which would "
         "otherwise run the step again."
     )
     return ended._replace(state=State.LOST, error=error)
@@ -340,7 +342,7 @@ def _with_interrupted_step(ended: Transition, job: Job, name: str) -> Transition
 def _needs_result(job: Job, step: Step) -> Transition:
     message = (
         f"the step {step.name!r} has run, but {step.unstored_reason}.\nRecord its result with "
-        f"`funker jobs signal {job.id} {step.name!r} VALUE`. Then run `funker jobs retry`, which "
+        f"`funker jobs record {job.id} {step.name!r} VALUE`. Then run `funker jobs retry`, which "
         "would otherwise run the step again."
     )
     error = {"code": FunctionError.code, "message": message}

@@ -817,4 +817,7 @@ _other = steps.alias()
 _has_later_step = sa.exists().where(
     _other.c.job == steps.c.job, steps.c.position > 0, _other.c.position > steps.c.position
 )
-_must_rerun = (steps.c.state == State.RUNNING) | ((steps.c.state == State.DEAD) & ~_has_later_step)
+#: The step of a child stays, because it links the two jobs.
+_must_rerun = (steps.c.state == State.RUNNING) | sa.and_(
+    steps.c.state == State.DEAD, steps.c.kind != "child", ~_has_later_step
+)

@@ -128,7 +128,7 @@ def frozen_journal(store: Store, id: str, now: float) -> list[dict[str, Any]]:
     So a replay gets no further than the job has got. An open entry `is_awaited`, and `if_omitted`
     is the verdict on a handler that doesn't reach it.
     """
-    stored = step_rows.of_job(store, id)
+    stored = [step for step in step_rows.of_job(store, id) if not step.is_early_signal]
     # The start of a child is only a part of the operation that ends with its result.
     outcomes = (step for step in stored if not (step.is_cancelled or step.option("starts", None)))
     last_outcome = max((step.sequence for step in outcomes), default=0)

@@ -91,7 +91,7 @@ def test_a_signal_or_a_retry_that_comes_second_says_so(shop, open_dashboard):
     stop_polling(page)
     funker.ok("jobs", "signal", job, "approved", "text")
     confirm(page, "Signal")
-    expect(page.get_by_role("alert")).to_contain_text("Ignored, because another signal came first")
+    expect(page.get_by_role("alert")).to_contain_text("Ignored, because another value came first")
 
     assert funker("jobs", "result", job).code == 1
     page = open_dashboard(shop, shop.admin, f"job/{job}")

@@ -121,7 +121,7 @@ def test_a_job_is_replayed_with_its_own_version_of_the_function(running_machine:
     running_machine.deploy(
         "import signal\ndef handle(x=0): signal.pause()", "work", env={"COLOUR": "blue"}
     )
-    assert running_machine.funker("jobs", "retry", job).code == 0
+    assert running_machine.funker("jobs", "retry", job, "-y").code == 0
     assert running_machine.funker("replay", job).stdout == '[1,7,"blue"]\n'
     image = stored_calls(running_machine, "id=" + call)[0]["image"].removeprefix("sha256:")
     (running_machine.state.code / f"{image}.json").unlink()

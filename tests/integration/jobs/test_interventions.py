@@ -73,7 +73,11 @@ def test_a_step_that_timed_out_is_neither_compensated_nor_repeated_in_bulk(machi
     group = funker.ok("call", "funker.jobs", "do=retry", f'ids=["{slow}"]', "bulk=true")
     assert json.loads(group.stdout) == {"retried": 0, "may_have_run": 1}
 
-    funker.ok("jobs", "signal", slow, "deposit", "receipt")
+    refused = funker("jobs", "signal", slow, "deposit", "receipt")
+    assert (refused.code, "funker jobs record" in refused.stderr) == (2, True)
+    assert "hasn't begun a step" in funker("jobs", "record", slow, "deposti", "receipt").stderr
+    assert step_states(machine, slow) == {"deposit": "dead"}
+    funker.ok("jobs", "record", slow, "deposit", "receipt")
     funker.ok("jobs", "retry", slow)
     assert funker.ok("jobs", "result", slow).stdout.strip() == "receipt"
 

@@ -206,7 +206,7 @@ def test_a_function_whose_only_replica_is_stalled_is_not_ok(machine, funker):
     ("words", "stdout", "warning"),
     [
         ("{job}", "cancelled\n", "the handler may have kept running"),
-        ("-y --function add --children", "1\n", "1 of the cancelled jobs may still run"),
+        ("-y --function add", "1\n", "1 of the cancelled jobs may still run"),
     ],
 )
 def test_cancel_warns_if_a_stalled_replica_may_still_run_the_job(

@@ -51,6 +51,7 @@ REFUSED = [
     "jobs rm JOB",
     "jobs rm JOB --router ROUTER",
     "jobs signal -y JOB approval",
+    "jobs record -y JOB charge",
     "secret create token SOURCE/handler.py",
     "secret rm -y token",
     "keys create ann --call add",

@@ -1,4 +1,4 @@
-"""`funker jobs steps` and `funker jobs signal`."""
+"""`funker jobs steps`, `funker jobs signal` and `funker jobs record`."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from typing import Annotated, Any
 
 import typer
 
+from funker.admin import jobs_admin_api
 from funker.cli import options, output
 from funker.cli.commands.jobs.group import (
     Id,
@@ -19,6 +20,7 @@ from funker.cli.commands.jobs.group import (
     resolve_job_id,
     send_request,
 )
+from funker.cli.exit_codes import UsageError
 from funker.cli.output import Format, age, milliseconds, render
 from funker.client import jobs_api
 from funker.client.call_encoding import encode_value
@@ -28,6 +30,8 @@ from funker.protocol import arguments
 _MAX_RESULT_LENGTH = 60
 #: Python's constants, which aren't JSON. As strings, these two would mean the opposite.
 _JSON_SPELLINGS = {"False": "false", "None": "null"}
+
+Value = Annotated[str, typer.Argument(metavar="VALUE", help="JSON, or else a string.")]
 
 
 @app.command()
@@ -62,16 +66,15 @@ def steps(
 def signal(
     ctx: typer.Context,
     id: Id,
-    name: Annotated[str, typer.Argument(metavar="STEP", help="The name of the wait or step.")],
-    value: Annotated[str, typer.Argument(metavar="VALUE", help="JSON, or else a string.")] = "null",
+    name: Annotated[str, typer.Argument(metavar="NAME", help="The name of the wait.")],
+    value: Value = "null",
     yes: options.Yes = False,
     router: options.Router = None,
 ) -> None:
     """Send a signal to a waiting job.
 
-    The job's `wait_for(STEP)` returns VALUE. For a step that may have run, VALUE is recorded as
-    its result. Only the first signal for each name counts, so on a terminal the command asks
-    before it sends one that looks like a mistake.
+    The job's `wait_for(NAME)` returns VALUE. Only the first signal for each name counts, so on a
+    terminal the command asks before it sends one that looks like a mistake.
     """
     from funker.client.jobs import Job
 
@@ -82,7 +85,7 @@ def signal(
     if job and job["state"] not in ("done", "cancelled"):  # these refuse the signal
         if job.get("awaits") != name:
             job_steps = Job(job_id, ask=lambda request: send_request(ctx, router, request)).steps()
-            doubts += _name_doubts(name, job, job_steps)
+            doubts += _name_doubts(name, job_steps)
         if is_removed(ctx, job["function"], router):
             doubts.append(
                 f"{job['function']} has been removed, so the job fails when it resumes. It keeps "
@@ -94,7 +97,7 @@ def signal(
     if doubts and output.can_ask():
         output.confirm(f"Send {name} to {label} anyway", yes=yes)
 
-    result = send_request(ctx, router, jobs_api.complete_step(job_id, name, content_type, body))
+    result = send_request(ctx, router, jobs_api.signal(job_id, name, content_type, body))
     if not result["is_new"]:
         output.warn(f"{name} has already finished, so this signal is ignored")
         return
@@ -107,6 +110,40 @@ def signal(
         output.note(f"`funker jobs retry {id}` resumes the job.")
 
 
+@app.command()
+def record(
+    ctx: typer.Context,
+    id: Id,
+    name: Annotated[str, typer.Argument(metavar="STEP", help="The name of the step.")],
+    value: Value = "null",
+    yes: options.Yes = False,
+    router: options.Router = None,
+) -> None:
+    """Record the result of a step, so that a retry doesn't run it.
+
+    Use it for a step of a lost job that has had its effect. The command asks before it records a
+    result for a step that hasn't begun, which the job then skips.
+    """
+    from funker.client.jobs import Job
+
+    job_id = resolve_job_id(ctx, router, id, to_change=True)
+    job_steps = Job(job_id, ask=lambda request: send_request(ctx, router, request)).steps()
+    doubts = [*_value_doubts(value)]
+    if not any(step["name"] == name and step["kind"] for step in job_steps):
+        doubts.append(f"the job hasn't begun a step {name!r}: see `funker jobs steps {id}`")
+    for doubt in doubts:
+        output.warn(doubt)
+    if doubts:
+        output.confirm(f"Record the result of {name} anyway", yes=yes)
+    request = jobs_admin_api.record(job_id, name, *encode_value(arguments.value(value)))
+    result = send_request(ctx, router, request)
+    if not result["is_new"]:
+        raise UsageError(f"{name} has already finished, so its result can't change")
+    output.note(f"Recorded the result of {name}.")
+    if result["job_state"] in ("dead", "lost"):
+        output.note(f"`funker jobs retry {id}` resumes the job.")
+
+
 def _value_doubts(value: str) -> Iterator[str]:
     if value in _JSON_SPELLINGS:
         yield (
@@ -115,21 +152,13 @@ def _value_doubts(value: str) -> Iterator[str]:
         )
 
 
-def _name_doubts(
-    name: str, job: jobs_api.JobStatus, job_steps: Sequence[Mapping[str, Any]]
-) -> Iterator[str]:
+def _name_doubts(name: str, job_steps: Sequence[Mapping[str, Any]]) -> Iterator[str]:
     """Yield the reasons to think that the signal was meant for another step."""
     if any(step["name"] == name and step["kind"] for step in job_steps):
         return
     waits = [step for step in job_steps if (step["kind"], step["state"]) == ("wait", "waiting")]
     if names := [repr(wait["name"]) for wait in waits]:
         yield f"the job is waiting for {', '.join(names)}, not for {name!r}"
-    has_unknown_effect = job["ended_at"] and any(step.get("may_have_run") for step in job_steps)
-    if job["state"] == "lost" or has_unknown_effect:
-        yield (
-            f"the job has no step {name!r}, so a retry would still repeat what may have run: "
-            f"see `funker jobs steps {job['id']}`"
-        )
 
 
 def _row(step: Mapping[str, Any]) -> dict[str, Any]:

@@ -44,7 +44,7 @@ def child_success(database: Database, id: str, name: str, child: str) -> dict[st
     message = (
         f"the child job {child} is done, but the results of the job's children would total {size} "
         f"bytes, the limit is {MAX_CHILD_RESULT_BYTES}. Let children return references to their "
-        f"data. To continue, record a smaller result with `funker jobs signal {id} {name!r} "
+        f"data. To continue, record a smaller result with `funker jobs record {id} {name!r} "
         f"VALUE`. Then run `funker jobs retry {id}`"
     )
     return done | {"error": json.dumps({"message": message})}

@@ -256,7 +256,7 @@ export class Replay {
         throw diverged(
           `the step '${name}' is new, but the job has already done '${entry.name}', which now comes later or has ` +
           'another name. Deploy code that begins with the same steps, or skip the new one with ' +
-          `\`funker jobs signal ${this.#jobId} '${name}'\`. Then run \`funker jobs retry ${this.#jobId}\``)
+          `\`funker jobs record ${this.#jobId} '${name}'\`. Then run \`funker jobs retry ${this.#jobId}\``)
       }
     }
   }

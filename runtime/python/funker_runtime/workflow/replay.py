@@ -389,7 +389,7 @@ class Replay:
                 raise ReplayDiverged(
                     f"the step {operation.name!r} is new, but the job has already done {name!r}, "
                     "which now comes later or has another name. Deploy code that begins with the "
-                    f"same steps, or skip the new one with `funker jobs signal {self._job_id} "
+                    f"same steps, or skip the new one with `funker jobs record {self._job_id} "
                     f"{operation.name!r}`. Then run `funker jobs retry {self._job_id}`"
                 )
 

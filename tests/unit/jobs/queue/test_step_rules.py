@@ -42,7 +42,7 @@ def test_a_value_from_a_key_that_may_only_signal_completes_nothing_but_a_wait(
     assert steps.begin(store, job, NOW, name="charge", run="a").state == State.RUNNING
     assert steps.begin(store, job, NOW, name="approved", run="a", kind="wait").state == State.DONE
     steps.reserve_for_wait(store, job, NOW, "approved")
-    with pytest.raises(SpecError, match="name: 'charge' is a step, and this key may only send"):
+    with pytest.raises(SpecError, match="name: 'charge' is a step, and a signal completes only"):
         steps.reserve_for_wait(store, job, NOW, "charge")
 
 
