@@ -1,22 +1,27 @@
 """Refuses commands that would delete a database with a function's replicas.
 
-A rollback, a removal, revoking a secret and narrowing access are urgent, so they only warn.
+A rollback, a removal, revoking a secret and narrowing access are urgent, so they only warn. Other
+commands are also refused if the router, which has the replicas' reports, doesn't respond.
 """
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Iterable
 
-from funker.backends.errors import DeployFailed
+from funker.backends.errors import BackendError, DeployFailed
+from funker.backends.interfaces.combined import FunctionLocator
 from funker.backends.interfaces.connections import Connector
 from funker.backends.propagation import router_status
 from funker.protocol.errors import FunkerError
 from funker.protocol.status import FunctionStatus
 from funker.spec import FunctionSpec, access, disposable
+from funker.spec.environments import temporary_owner
 from funker.spec.function import FunctionSettings
 from funker.spec.replica_env import environment
 from funker.spec.settings_table import SETTINGS
 from funker.spec.unsaved_databases import UnsavedDatabase, unsaved_databases
+from funker.spec.versions import in_order
 from funker.util.data_loss import VOLUME_HINT, loss_warning
 
 #: The fields whose change alone replaces no replica, unless it changes their variables.
@@ -28,26 +33,42 @@ _OUTSIDE_OF_REPLICAS = {
 
 def database_warnings(backend: Connector, functions: Iterable[FunctionSettings]) -> dict[str, str]:
     """Return a warning for each function whose replicas have unsaved databases."""
-    found = {spec.name: _find(backend, spec, spec) for spec in functions}
-    return {name: loss_warning(_paths(databases)) for name, databases in found.items() if databases}
+    warnings = {}
+    for spec in functions:
+        with contextlib.suppress(FunkerError):  # the replicas' logs have a warning, too
+            if databases := _find(backend, spec, spec):
+                warnings[spec.name] = loss_warning(_paths(databases))
+    return warnings
 
 
 def require_saved(
-    backend: Connector,
+    backend: FunctionLocator,
     current: FunctionSettings,
     action: str,
     *,
     wanted: FunctionSettings | None = None,
     is_in_file: bool = False,
 ) -> None:
-    """Raise `DeployFailed` if `action`, which stops the function's replicas, deletes a database.
+    """Raise `BackendError` if `action`, which stops the function's replicas, may delete a database.
 
     `wanted` is the version of a deploy, whose label counts instead of the current one.
     """
     if current.isolation == "container":  # each call's files end with that call
         return
     wanted = wanted or current
-    if not (databases := _find(backend, current, wanted)):
+    try:
+        databases = _find(backend, current, wanted)
+    except FunkerError as error:
+        function = backend.find(current.name)
+        if not (function.running and function.needs_router):  # one without a key never reports
+            return
+        consent = disposable.setting({}, ["/"], is_in_file=is_in_file)
+        raise BackendError(
+            f"{current.name}: can't tell whether {action} would delete a database: {error.message}",
+            hint="Run `funker up`, and try again. If all its files may be lost, deploy with "
+            f"`{consent}`.",
+        ) from error
+    if not databases:
         return
     paths = _paths(databases)
     commands = ", ".join(dict.fromkeys(map(_how_to_rescue, databases)))
@@ -76,6 +97,7 @@ def must_keep_databases(current: FunctionSpec, wanted: FunctionSpec) -> bool:
 def stops_replicas(current: FunctionSpec, wanted: FunctionSpec) -> bool:
     """Whether a deploy replaces replicas, or lowers their number."""
     replicas = wanted.scale.clamp(current.replicas) if wanted.scale else wanted.replicas
+    current, wanted = in_order(current), in_order(wanted)
     fields = FunctionSpec.model_fields.keys() - _OUTSIDE_OF_REPLICAS
     return (
         replicas < current.replicas
@@ -87,12 +109,14 @@ def stops_replicas(current: FunctionSpec, wanted: FunctionSpec) -> bool:
 def _find(
     backend: Connector, current: FunctionSettings, wanted: FunctionSettings
 ) -> list[UnsavedDatabase]:
-    if current.read_only:
+    """Raises `FunkerError` if no router responds."""
+    if (
+        current.read_only
+        or temporary_owner(wanted.labels)
+        or "/" in disposable.paths_of(wanted.labels)
+    ):
         return []
-    try:
-        status = router_status(backend).functions.get(current.name, FunctionStatus())
-    except FunkerError:
-        return []  # a broken controller must not block a repair. The replicas' logs have a warning
+    status = router_status(backend).functions.get(current.name, FunctionStatus())
     return unsaved_databases(wanted, status.replicas)
 
 

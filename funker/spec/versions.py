@@ -35,7 +35,7 @@ NUMBER_LABEL = "io.funker.version"
 #: Service label with the running version's metadata as JSON, without the spec.
 DEPLOY_LABEL = "io.funker.deploy"
 #: The lists that a swarm's service has in an order of its own.
-_UNORDERED_FIELDS = ("secrets", "configs", "mounts", "constraints", "cap_add")
+_UNORDERED_FIELDS = ("secrets", "configs", "mounts", "networks", "constraints", "cap_add")
 #: Matches the tag of an image built by Funker, which is a content hash.
 _CONTENT_TAG = re.compile(r":[0-9a-f]{12}$")
 
@@ -154,10 +154,14 @@ def has_same_code(first: FunctionSpec | None, second: FunctionSpec) -> bool:
 def _comparable(spec: FunctionSpec) -> FunctionSpec:
     labels = {name: text for name, text in spec.labels.items() if not is_internal_label(name)}
     replicas = spec.replicas if spec.scale is None else 1
-    spec = without_staged_secrets(spec)
-    ordered = {name: sorted(getattr(spec, name), key=repr) for name in _UNORDERED_FIELDS}
+    spec = in_order(without_staged_secrets(spec))
+    return spec.changed(labels=labels, image=image_identity(spec), replicas=replicas, platform="")
+
+
+def in_order(spec: FunctionSpec) -> FunctionSpec:
+    """Return the spec with the lists sorted whose order makes no difference."""
     return spec.changed(
-        labels=labels, image=image_identity(spec), replicas=replicas, platform="", **ordered
+        **{name: sorted(getattr(spec, name), key=repr) for name in _UNORDERED_FIELDS}
     )
 
 

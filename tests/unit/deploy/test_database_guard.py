@@ -1,10 +1,20 @@
 """Which deploys may stop a replica that has a database, and which of its databases count."""
 
+import contextlib
+
 import pytest
 
-from funker.deploy.database_guard import must_keep_databases, stops_replicas
+from funker.backends.errors import BackendError, EngineUnavailable
+from funker.backends.models import DeployedFunction
+from funker.deploy.database_guard import (
+    database_warnings,
+    must_keep_databases,
+    require_saved,
+    stops_replicas,
+)
 from funker.protocol.status import ReplicaStatus
 from funker.spec import FunctionSpec
+from funker.spec.environments import TEMPORARY_LABEL
 from funker.spec.unsaved_databases import unsaved_databases
 
 APP = FunctionSpec(
@@ -36,6 +46,56 @@ APP = FunctionSpec(
 def test_only_a_deploy_that_stops_replicas_without_urgency_is_held_up(change, stops, is_held_up):
     wanted = APP.changed(**change)
     assert (stops_replicas(APP, wanted), must_keep_databases(APP, wanted)) == (stops, is_held_up)
+
+
+@pytest.mark.parametrize(
+    ("field", "items"),
+    [
+        ("secrets", ["db", "mail"]),
+        ("configs", ["a", "b"]),
+        ("mounts", ["source=a,target=/a", "source=b,target=/b"]),
+        ("constraints", ["node.labels.a==1", "node.labels.b==1"]),
+        ("cap_add", ["NET_RAW", "SYS_NICE"]),
+        ("networks", ["a", "b"]),
+    ],
+)
+def test_another_order_of_a_list_stops_no_replica(field, items):
+    assert not stops_replicas(APP.changed(**{field: items}), APP.changed(**{field: items[::-1]}))
+
+
+class WithoutRouter:
+    def __init__(self, function):
+        self._function = function
+
+    def controller(self):
+        raise EngineUnavailable("no router")
+
+    def find(self, _):
+        return self._function
+
+
+@pytest.mark.parametrize(
+    ("settings", "state", "is_refused"),
+    [
+        ({}, {}, True),
+        ({"labels": {"funker.disposable": "/app/a.db"}}, {}, True),
+        ({"labels": {"funker.disposable": "/"}}, {}, False),
+        ({"labels": {TEMPORARY_LABEL: "1"}}, {}, False),
+        ({"read_only": True}, {}, False),
+        ({"isolation": "container"}, {}, False),
+        ({}, {"running": 0}, False),
+        ({}, {"needs_router": False}, False),
+    ],
+)
+def test_without_a_router_replicas_that_may_have_a_database_are_not_stopped(
+    settings, state, is_refused
+):
+    spec = APP.changed(**{"read_only": False} | settings)
+    state = {"wanted": 1, "running": 1, "needs_router": True} | state
+    backend = WithoutRouter(DeployedFunction(spec=spec, **state))
+    with pytest.raises(BackendError, match="no router") if is_refused else contextlib.nullcontext():
+        require_saved(backend, spec, "a restart")
+    assert database_warnings(backend, [spec]) == {}
 
 
 def test_closing_a_web_app_replaces_its_replicas_but_only_opening_is_held_up():
