@@ -81,7 +81,7 @@ def plan(
 
 
 def _check_options(source: Source) -> None:
-    """Raise `SourceError` for an unknown stage or a build command, and warn of unused inputs."""
+    """Raise `SourceError` for an unknown stage, or for an option that the build wouldn't use."""
     text = source.dockerfile()
     path = source.dockerfile_path
     options = source.options
@@ -90,7 +90,10 @@ def _check_options(source: Source) -> None:
         raise SourceError(f"--target: {path} has no stage {options.target}", hint=hint)
     for name in sorted(options.args.keys() - stages.argument_names(text)):
         if not (_PREDEFINED_ARGUMENT.fullmatch(name) or PROXY_ARGUMENT.fullmatch(name)):
-            report_warning(f"--build-arg: {path} has no `ARG {name}`")
+            raise SourceError(
+                f"--build-arg {name} has no effect, because {path} has no `ARG {name}`",
+                hint="Leave it out, or add that line.",
+            )
     if options.command:
         raise SourceError(
             f"--build-command has no effect, because {path} builds the image",
@@ -98,8 +101,10 @@ def _check_options(source: Source) -> None:
         )
     for secret in options.secrets:
         if "type=secret" not in text or secret.id not in text:
-            mount = f"--mount=type=secret,id={secret.id}"
-            report_warning(f"--build-secret: {path} has no `RUN {mount}`")
+            raise SourceError(
+                f"--build-secret has no effect, because {path} doesn't mount {secret.id}",
+                hint=f"Leave it out, or use it with `RUN --mount=type=secret,id={secret.id}`.",
+            )
 
 
 def build(planned: CustomPlan, *, docker: DockerClient, registry: str | None = None) -> Image:

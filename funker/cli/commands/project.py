@@ -92,7 +92,10 @@ def config(
             configs = [deployer.with_image(function) for function in functions]
         for function in configs:
             if any(mount.tmpfs_mode is not None for mount in function.mounts):
-                output.warn(f"{function.name}: stack files have no `tmpfs-mode`, so it is left out")
+                raise UsageError(
+                    f"{function.name}: stack files have no `tmpfs-mode`",
+                    hint="Remove it from the mount, which then has the mode 1777.",
+                )
         output.data_bytes(stack_file(configs).encode())
         return
     from funker.spec.export import export_settings

@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from funker import __version__
-from funker.backends.errors import ImageMissing
+from funker.backends.errors import ImageMissing, Unsupported
 from funker.backends.local.builder import dockerfile_reader
 from funker.backends.local.builder.build_command import run_build_command
 from funker.backends.local.builder.dependencies import build_cached, copy, run, run_step
@@ -78,8 +78,15 @@ class Snapshot:
 
 
 def without_build_options(source: Source) -> Source:
-    """Return the source to copy, and warn of the options that only a build of an image uses."""
+    """Return the source to copy. Raises `Unsupported` for an option that only a build uses.
+
+    `dev` and `run` only warn, because they stand in for a swarm that has the same settings.
+    """
     flags = source.options.flags()
+    # The Dockerfile still gives the command and the port.
+    if not source.is_for_development and (unused := [f for f in flags if f != "--dockerfile"]):
+        hint = "It builds no images. Leave the option out, or deploy to a swarm."
+        raise Unsupported("local", unused[0].removeprefix("--"), hint=hint)
     if source.has_custom_dockerfile:  # with a command, it is neither built nor refused
         ignore_file = ignore_file_of(source.location, source.dockerfile_path)
         for line in dockerfile_reader.exclude_lines(source.dockerfile()):

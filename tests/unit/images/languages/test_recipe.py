@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import json
 import shlex
+from dataclasses import replace
 
 import pytest
 
+from funker.backends.errors import Unsupported
 from funker.backends.local.builder.snapshot import without_build_options
 from funker.deploy.pipeline import open_source
 from funker.images.dockerfiles.function_dockerfile import context, plan_function
@@ -72,6 +74,21 @@ def test_an_old_gunicorn_gets_pkg_resources(read, files, is_added):
 
 def paths(source):
     return {file.path for file in source.files}
+
+
+@pytest.mark.parametrize(
+    ("setting", "option"),
+    [
+        ({"target": "web"}, "target"),
+        ({"build_args": ["A=1"]}, "build-arg"),
+        ({"pull": True}, "pull"),
+    ],
+)
+def test_a_local_deploy_refuses_the_options_of_a_build_and_dev_does_not(read, setting, option):
+    source = read({"Dockerfile": "FROM scratch AS web\nARG A"}, command="ls", port=80, **setting)
+    with pytest.raises(Unsupported, match=f"^{option}: "):
+        without_build_options(source)
+    assert without_build_options(replace(source, is_for_development=True)).port == 80
 
 
 @pytest.mark.parametrize("dockerfile", [{}, {"Dockerfile": "FROM scratch"}], ids=["", "Dockerfile"])
