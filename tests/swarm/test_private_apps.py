@@ -46,14 +46,13 @@ def is_open(host):
 
 print(*filter(is_open, sys.argv[1:]))
 """
-#: Calls a function, and prints the subnet that it runs in.
+#: Calls a public function through the gateway, and prints the subnet that it runs in.
 RELEASE = """
-import ipaddress, socket
+import ipaddress, socket, urllib.request
 
-import funker
-
+result = urllib.request.urlopen("http://funker-gateway:8080/function/other").read().decode()
 address = socket.gethostbyname(socket.gethostname())
-print(funker.call("other"), "from", ipaddress.ip_interface(f"{address}/20").network)
+print(result.strip('"'), "from", ipaddress.ip_interface(f"{address}/20").network)
 """
 SERVER = ("--port", "8000", "--command", "python3 app.py")
 
@@ -200,7 +199,7 @@ def test_apps_and_their_release_commands_work_on_another_node_than_the_controlle
     on_node1 = {**two_nodes.env, "FUNKER_PLACEMENT": "node.hostname==node1"}
     funker.ok("up", "--registry", two_nodes.registry, "--http", "8080", env=on_node1)
     run = functools.partial(funker.ok, cwd=tmp_path, env=two_nodes.env)
-    run("deploy", "handler.py", "other", "--isolation", "none")
+    run("deploy", "handler.py", "other", "--isolation", "none", "--public")
     settings = {"release_command": "python3 release.py", "constraints": ["node.hostname==node2"]}
     write_project(tmp_path, "web", "other", public_paths=["/open"], **settings)
 
