@@ -108,6 +108,12 @@ def python_request(
     return _combined(_pins(PYTHON, lines), None if allows_all else required)
 
 
+def image_request(image: str, file: str) -> RequestedVersion | None:
+    """Return the Python of an official image such as `python:3.12-slim`, which `file` names."""
+    match = re.match(r"(?:\S*/)?python:(\d\.\d{1,3})\b", image)
+    return RequestedVersion(PYTHON, match[1], file) if match else None
+
+
 def node_request(read: Callable[[str], str]) -> RequestedVersion | None:
     """Combine the pinned Node.js with `engines.node`. `read` returns a file's text, or ""."""
     lines = {file: _first_line(read(file)) for file in (".nvmrc", ".node-version")}

@@ -217,8 +217,13 @@ def _framework_app(
         if line and is_in_src:
             option = _PATH_OPTIONS.get(line.partition(" ")[0])
             line = f"{line} {option} src" if option else f"PYTHONPATH=src {line}"
-        if line:
-            return App(f"a {framework} app", server(line), warnings=warnings)
+        if not line:
+            continue
+        settings = server(line)
+        if _lists(files, "flask[-_]migrate") and "migrations/env.py" in files:
+            search_path = "PYTHONPATH=src " if is_in_src else ""
+            settings["release_command"] = f"env {search_path}FLASK_APP={target} flask db upgrade"
+        return App(f"a {framework} app", settings, warnings=warnings)
     return None
 
 

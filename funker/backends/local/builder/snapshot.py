@@ -32,8 +32,15 @@ from funker.backends.local.builder.python_environment import python_with
 from funker.backends.local.builder.runtime_files import installed_runtime, new_directory
 from funker.backends.local.process import remove_tree
 from funker.backends.local.state import NotUnderstood, StateDirectory
+from funker.images.dockerfiles.stages import instructions_of_image
 from funker.images.files.dockerignore import ignore_file_of
-from funker.images.languages.requested_versions import NODE_JS, PYTHON, version_warnings
+from funker.images.languages.requested_versions import (
+    NODE_JS,
+    PYTHON,
+    RequestedVersion,
+    image_request,
+    version_warnings,
+)
 from funker.progress_log import report_progress, report_warning
 
 if TYPE_CHECKING:
@@ -103,6 +110,7 @@ def without_build_options(source: Source) -> Source:
                 report_warning(warning)
         source = replace(
             plain,
+            requested_versions=_with_image_version(plain.requested_versions, source),
             port=source.port,
             is_background_worker=source.is_background_worker,
             is_for_development=source.is_for_development,
@@ -113,6 +121,17 @@ def without_build_options(source: Source) -> Source:
         ignored = ", ".join(flags)
         report_warning(f"the local backend builds no images, so this is ignored: {ignored}")
     return source
+
+
+def _with_image_version(
+    requests: tuple[RequestedVersion, ...], source: Source
+) -> tuple[RequestedVersion, ...]:
+    """Ask for the Python of the Dockerfile's base image, on which a swarm would run the app."""
+    instructions = instructions_of_image(source.dockerfile(), target=source.options.target)
+    image = "".join(instructions[0].arguments()[:1]) if instructions else ""
+    if (request := image_request(image, str(source.dockerfile_path))) is None:
+        return requests
+    return (request, *(each for each in requests if each.language != PYTHON))
 
 
 def create_snapshot(state: StateDirectory, source: Source, *, environ: Mapping[str, str]) -> str:

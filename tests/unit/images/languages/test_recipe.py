@@ -77,6 +77,22 @@ def paths(source):
 
 
 @pytest.mark.parametrize(
+    ("dockerfile", "version"),
+    [
+        ("FROM python:3.12-slim-bullseye", "3.12"),
+        ("FROM --platform=linux/amd64 docker.io/library/python:3.13.1 AS a\nFROM a", "3.13"),
+        ("FROM python:3.12 AS build\nFROM debian", "3.14"),
+        ("FROM python:3", "3.14"),
+        ("FROM mypython:3.12", "3.14"),
+    ],
+)
+def test_an_app_without_its_image_runs_on_the_python_of_that_image(read, dockerfile, version):
+    files = {"Dockerfile": dockerfile, ".python-version": "3.14"}
+    app = without_build_options(read(files, command="python3 app.py", port=80))
+    assert [request.text for request in app.requested_versions] == [version]
+
+
+@pytest.mark.parametrize(
     ("setting", "option"),
     [
         ({"target": "web"}, "target"),

@@ -137,6 +137,21 @@ APPS = {
         },
         web("gunicorn app:app --bind 127.0.0.1:$PORT"),
     ),
+    "Flask-Migrate": (
+        {
+            "app.py": "app = Flask(__name__)",
+            "requirements.txt": "gunicorn\nFlask-Migrate==4.1",
+            "migrations/env.py": "",
+        },
+        web(
+            "gunicorn app:app --bind 127.0.0.1:$PORT",
+            release_command="env FLASK_APP=app:app flask db upgrade",
+        ),
+    ),
+    "Flask-Migrate without migrations": (
+        {"app.py": "app = Flask(__name__)", "requirements.txt": "gunicorn\nflask_migrate"},
+        web("gunicorn app:app --bind 127.0.0.1:$PORT"),
+    ),
     "Streamlit": (
         {"app.py": "import streamlit as st"},
         web(
