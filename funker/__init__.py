@@ -18,8 +18,7 @@
 
 In a function's code:
 
-    @funker.typed                                        # converts arguments by their annotations
-    @funker.typed(result=True)                           # also validates and filters the result
+    @funker.typed                                        # validates with pydantic, also the result
     @funker.subscriber("orders.*")                       # handles these events
     @funker.after_fork                                   # runs in each new process, before its call
     return funker.Response("made", status=201)           # responds with an HTTP status
@@ -60,6 +59,7 @@ if TYPE_CHECKING:
         RouterUnavailable,
         Unauthorized,
     )
+    from funker.protocol.response import Response
     from funker_runtime import handle
     from funker_runtime.sdk.aws_lambda.python_handler import from_lambda
     from funker_runtime.sdk.child_jobs import (
@@ -70,7 +70,7 @@ if TYPE_CHECKING:
         wait_any,
     )
     from funker_runtime.sdk.hooks import after_fork
-    from funker_runtime.sdk.http import Request, Response
+    from funker_runtime.sdk.http import Request
     from funker_runtime.sdk.patching import patched
     from funker_runtime.sdk.steps import (
         Step,
@@ -164,7 +164,7 @@ _MODULES = {
     "Function": "funker.client.functions",
     "Job": "funker.client.jobs",
     "Request": "funker_runtime.sdk.http",
-    "Response": "funker_runtime.sdk.http",
+    "Response": "funker.protocol.response",
     "call": "funker.client.functions",
     "from_lambda": "funker_runtime.sdk.aws_lambda.python_handler",
     "function": "funker.client.functions",

@@ -34,7 +34,7 @@ functions:
 
     checks:                       # smoke tests that a new version must pass before it gets traffic
       - size=200 => "200x150"     # arguments as `funker call` takes them, and the expected result
-      - size=10                   # any result but a 5xx response passes
+      - size=10                   # any result with a status below 400 passes
 
     # Scaling.
     scale:                        # autoscaling

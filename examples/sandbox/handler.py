@@ -62,8 +62,6 @@ def handle(
     if os.environ.get("FUNKER_INTERNET") != "False" or any(Path().iterdir()):
         raise RuntimeError("the sandbox needs `--isolation process --no-internet`")
     if problem := _argument_problem(request, code, files, session):
-        if "host" not in request.headers:  # callers without HTTP don't see a status
-            raise TypeError(problem)
         return funker.Response({"error": problem}, status=400)
     assert code is not None
     if isinstance(files, list):

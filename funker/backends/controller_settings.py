@@ -278,7 +278,6 @@ _ROWS = (
     ControllerSetting("FUNKER_QUEUE_BYTES", unit="count"),
     ControllerSetting("FUNKER_MAX_BODY", unit="count"),
     ControllerSetting("FUNKER_GATEWAY_PROCESSES", unit="count"),
-    ControllerSetting("FUNKER_HTTP_TIMEOUT", unit="duration", default="2m"),
     ControllerSetting("FUNKER_HTTP_TRACEBACKS", default="0"),
     ControllerSetting("FUNKER_OPENFAAS_PRIVATE", default="0"),
     ControllerSetting("FUNKER_TRUSTED_PROXIES", unit="networks"),
@@ -348,7 +347,8 @@ def effective_settings(
     """
     updates = given_settings(backend, environ=environ, overrides=overrides)
     replaced = {CONTROLLER_SETTINGS[name].replaces for name in updates}
-    retained = {name: value for name, value in saved.items() if name not in replaced}
+    current = CONTROLLER_SETTINGS.keys() - replaced  # an earlier release may have stored others
+    retained = {name: value for name, value in saved.items() if name in current}
     settings = without_defaults({**retained, **updates})
     _validate(settings)
     return settings

@@ -10,14 +10,14 @@ import re
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from funker.protocol.call_record import SERVER_ERROR
+from funker.protocol.call_record import CLIENT_ERROR, SERVER_ERROR
 from funker.protocol.errors import CODES, CallError, FunkerError
 from funker.util.data_loss import VOLUME_HINT
 from funker.util.elision import elide_middle
 
 #: The command succeeded, or the call returned a result.
 OK = 0
-#: The function failed: it raised an error, responded with a status of 5xx, crashed, or can't be
+#: The function failed: it raised an error, responded with 400 or more, crashed, or can't be
 #: loaded. Includes failed builds.
 FUNCTION_FAILED = 1
 #: The command line is invalid. Nothing was done.
@@ -86,7 +86,7 @@ class UsageError(FunkerError):
 
 def outcome_code(code: str) -> int:
     """Return the exit code for a call's outcome: `ok`, or an error's code."""
-    if code == SERVER_ERROR:
+    if code in (CLIENT_ERROR, SERVER_ERROR):
         return FUNCTION_FAILED
     return OK if code == "ok" else CODES.get(code, CallError).exit_code
 

@@ -6,6 +6,7 @@ events           `funker.publish`
 jobs_api         typed requests to `funker.jobs`
 builtin_request  the base class of typed requests to built-in functions
 call_encoding    encodes arguments as CALL messages, and decodes results
+failed_responses turns a response with a status of 400 or more into an error
 call_context     the ID, trace context and job of the call that this process is handling
 caller_settings  client configuration from environment variables
 caller_warnings  issues warnings at the calling program's line

@@ -10,6 +10,7 @@ import json
 from typing import Any, Generic, TypeVar, cast
 
 from funker.client import call_encoding
+from funker.protocol.defaults import DEFAULT_CALL_DEADLINE_S
 from funker.protocol.messages import Call, Error, Result
 
 T_co = TypeVar("T_co", covariant=True)
@@ -39,7 +40,7 @@ class BuiltinRequest(dict[str, Any], Generic[T_co]):
             self.function,
             json.dumps(self, default=str).encode(),
             timeout=timeout,
-            deadline=deadline,
+            deadline=DEFAULT_CALL_DEADLINE_S if deadline is None and timeout is None else deadline,
             idempotent=idempotent,
         )
 

@@ -2,19 +2,18 @@
 
 from __future__ import annotations
 
-import json
 import os
 from collections.abc import Callable
 from typing import Any
 
 from funker.client.call_context import parent, traceparent
 from funker.client.caller_settings import max_body
-from funker.protocol.defaults import DEFAULT_CALL_DEADLINE_S
-from funker.protocol.errors import PayloadTooLarge, ProtocolError, Unauthorized
-from funker.protocol.messages import BYTES, JSON, Call, Error, Result, media_type
-
-#: Time allowed for queueing. A call with a timeout defaults to a deadline of timeout plus this.
-QUEUE_ALLOWANCE_S = 60.0
+from funker.protocol import values
+from funker.protocol.defaults import QUEUE_ALLOWANCE_S
+from funker.protocol.errors import PayloadTooLarge, Unauthorized
+from funker.protocol.messages import BYTES, JSON, Call, Error, Result
+from funker.protocol.type_parameter import with_types
+from funker.util import fast_json
 
 #: Sentinel for a call that passes keyword arguments instead of a positional value.
 NOTHING = object()
@@ -54,13 +53,13 @@ def request(
             function=name,
             retry_safe=True,
         )
-    if deadline is None:
-        deadline = DEFAULT_CALL_DEADLINE_S if timeout is None else timeout + QUEUE_ALLOWANCE_S
+    if deadline is None and timeout is not None:
+        deadline = timeout + QUEUE_ALLOWANCE_S
     return Call(
         id=os.urandom(16).hex(),
         function=name,
         timeout_ms=None if timeout is None else milliseconds(timeout),
-        deadline_ms=milliseconds(deadline),
+        deadline_ms=None if deadline is None else milliseconds(deadline),
         idempotent=idempotent,
         content_type=content_type,
         traceparent=traceparent(),
@@ -82,31 +81,34 @@ def result_of(outcome: Result | Error) -> Result:
     return outcome
 
 
-def decode_result(outcome: Result | Error) -> Any:
-    """Return what the handler returned, or raise the call's `CallError`."""
+def decode_result(outcome: Result | Error, function: str = "") -> Any:
+    """Return what `function` returned, or raise the call's `CallError`, also for a status."""
     result = result_of(outcome)
-    return decode_value(result.content_type, result.body or b"")
+    if result.http and result.http["status"] >= 400:
+        from funker.client.failed_responses import error_of
+
+        raise error_of(result, function)
+    return values.decode_value(result.content_type, result.body or b"")
 
 
 def encode_arguments(value: Any, *, allows_excluded: bool = False) -> tuple[str, bytes]:
-    """Like `encode_value`, but dates, enums, models and similar values become JSON, too.
+    """Encode a user's value with its types, and return the content type and the body.
 
     With `allows_excluded`, a model's field with `exclude=True` is left out instead of refused.
+    Raises `TypeError`.
     """
-    try:
-        return encode_value(value)
-    except TypeError:
-        return _encode_converted(value, allows_excluded=allows_excluded)
-
-
-def _encode_converted(value: Any, *, allows_excluded: bool) -> tuple[str, bytes]:
-    from funker.util.json_values import has_secret, lost_field, to_json_value
+    if isinstance(value, bytes | bytearray | memoryview):
+        return BYTES, bytes(value)
+    if (body := values.plain_json(value)) is not None:
+        return JSON, body
+    from funker.util.json_values import has_secret, lost_field
 
     try:
-        converted = to_json_value(value)
+        body, types = values.split(value)
     except (TypeError, ValueError, RecursionError) as error:
         raise _unsendable(error) from None
-    content_type, body = encode_value(converted)
+    if types == values.TOO_MANY_TYPES:
+        raise TypeError(f"the arguments can't be sent: {values.TOO_MANY_TYPES_PROBLEM}")
     if b"**********" in body and has_secret(value):
         raise TypeError(
             "the arguments can't be sent (a model would replace its secret with asterisks): "
@@ -117,15 +119,15 @@ def _encode_converted(value: Any, *, allows_excluded: bool) -> tuple[str, bytes]
             f"the arguments can't be sent ({field} has `exclude=True`, so the function would get "
             "its default): pass the model's fields to send it, or its model_dump() to leave it out"
         )
-    return content_type, body
+    return with_types(JSON, types), body
 
 
 def encode_value(value: Any) -> tuple[str, bytes]:
-    """Encode a JSON value or bytes, and return its content type and bytes. Raises `TypeError`."""
+    """Encode Funker's own JSON value or bytes, without types. Raises `TypeError`."""
     if isinstance(value, bytes | bytearray | memoryview):
         return BYTES, bytes(value)
     try:
-        return JSON, json.dumps(value, allow_nan=False, separators=(",", ":")).encode()
+        return JSON, fast_json.dumps(value)
     except (TypeError, ValueError, RecursionError) as error:
         raise _unsendable(error) from None
 
@@ -135,17 +137,3 @@ def _unsendable(cause: Exception) -> TypeError:
         f"the arguments can't be sent ({cause}): use JSON values or bytes,"
         " or one file: funker.function(NAME)(file)"
     )
-
-
-def decode_value(content_type: str, body: bytes) -> Any:
-    """Return a JSON value, `str` or `bytes`, depending on the content type.
-
-    Raises `ProtocolError` if the body doesn't match its content type.
-    """
-    mime_type = media_type(content_type)
-    try:
-        if mime_type == JSON:
-            return json.loads(body)
-        return body.decode() if mime_type.startswith("text/") else body
-    except (ValueError, RecursionError) as error:
-        raise ProtocolError(f"the result isn't valid {mime_type}: {error}") from None

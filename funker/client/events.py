@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import json
 import os
 from base64 import b64encode
 from typing import Any
 
 from funker.client import jobs_api
-from funker.client.call_encoding import NOTHING, decode_value, encode_arguments
+from funker.client.call_encoding import NOTHING, encode_arguments
 from funker.client.jobs import send_jobs_request
+from funker.protocol.messages import JSON
+from funker.protocol.type_parameter import types_of, with_types
 
 #: Timeout for storing an event.
 PUBLISH_TIMEOUT_S = 60.0
@@ -42,5 +45,8 @@ def build_event(type: str, data: Any, attributes: dict[str, str]) -> dict[str, A
     if isinstance(data, bytes | bytearray | memoryview):
         event["data_base64"] = b64encode(data).decode()
     elif data is not NOTHING:
-        event["data"] = decode_value(*encode_arguments(data))
+        content_type, body = encode_arguments(data)
+        event["data"] = json.loads(body)
+        if types := types_of(content_type):
+            event["datacontenttype"] = with_types(event.get("datacontenttype", JSON), types)
     return event

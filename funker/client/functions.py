@@ -36,8 +36,8 @@ def call(name: str, /, **kwargs: Any) -> Any:
 
         funker.call("add", x=1, y=2)  # 3
 
-    All keyword arguments go to the handler. The result is the handler's return value: a JSON value,
-    `str` or `bytes`. Raises a `CallError`, which has a subclass for each kind of failure.
+    All keyword arguments go to the handler. The result is the handler's return value. Raises a
+    `CallError`, which has a subclass for each kind of failure, also for a status of 400 or more.
     """
     return function(name)(**kwargs)
 
@@ -48,8 +48,8 @@ def stream(name: str, /, **kwargs: Any) -> Stream:
         for word in funker.stream("chat", prompt="Hello"):
             print(word, end="")
 
-    All keyword arguments go to the handler. Use `for` or `async for`. Each chunk is a JSON value,
-    `str` or `bytes`. Exiting the loop early cancels the call.
+    All keyword arguments go to the handler. Use `for` or `async for`. Each chunk is a value that
+    the handler has yielded. Exiting the loop early cancels the call.
     """
     return function(name).stream(**kwargs)
 
@@ -82,7 +82,7 @@ def function(
 
     - `timeout`: how many seconds the handler may run, capped by the function's own timeout.
     - `deadline`: how many seconds to wait for the result, including time in the queue. The default
-      is 120, or `timeout` + 60.
+      is `timeout` + 60, or else follows from the function's own timeout.
     - `idempotent`: the call is safe to run twice, so retry it if its replica is lost.
     - `address`: call the replica at "host" or "host:port" directly, without resolving the name.
     """
@@ -97,8 +97,7 @@ def is_stream_source(value: Any) -> bool:
 class Function(NamedTuple):
     """A callable for a deployed function. Takes keyword arguments or a single value.
 
-    The value is a JSON value, `bytes`, a file, or an iterator over `bytes`. Files and iterators
-    have no size limit.
+    The value may also be a file, or an iterator over `bytes`. These have no size limit.
     """
 
     name: str
@@ -112,7 +111,7 @@ class Function(NamedTuple):
 
     async def aio(self, value: Any = NOTHING, /, **kwargs: Any) -> Any:
         """Call the function from a coroutine. Cancelling the task cancels the call."""
-        return decode_result(await self._begin_in_loop(value, kwargs))
+        return decode_result(await self._begin_in_loop(value, kwargs), self.name)
 
     def stream(self, value: Any = NOTHING, /, **kwargs: Any) -> Stream:
         """Call the function and stream its result. See `funker.stream`.
@@ -190,7 +189,7 @@ class Function(NamedTuple):
     def _call(self, value: Any, kwargs: Mapping[str, Any], cancel: threading.Event | None) -> Any:
         outcome = self._begin(value, kwargs, cancel=cancel)
         assert isinstance(outcome, Result | Error)  # the call didn't request streaming
-        return decode_result(outcome)
+        return decode_result(outcome, self.name)
 
     def _stream(
         self, value: Any, kwargs: Mapping[str, Any], begin_in_loop: Begin | None = None
@@ -199,6 +198,7 @@ class Function(NamedTuple):
         from funker.protocol.flow_control import WINDOW_BYTES
 
         return Stream(
+            self.name,
             lambda: self._begin(value, kwargs, window=WINDOW_BYTES),
             lambda: self._begin_in_loop(value, kwargs, begin_in_loop, window=WINDOW_BYTES),
         )
@@ -214,7 +214,7 @@ class Function(NamedTuple):
         """Send a call. A nonzero flow control `window`, in bytes, allows a streamed result."""
         call, body = self.upload(value, kwargs)
         if window:
-            call = self._with_streaming(call, stream=window)
+            call = self._with_streaming(call, stream=window, typed_items=True)
         return pool.transport(self.address).begin(call, body=body, cancel=cancel)
 
     async def _begin_in_loop(
@@ -238,7 +238,7 @@ class Function(NamedTuple):
             body = None
         call = admission.deduct_wait(call, waited_s)
         if window:
-            call = self._with_streaming(call, stream=window)
+            call = self._with_streaming(call, stream=window, typed_items=True)
         if self.address:
             return await event_loop.run_directly(call, self.address, body=body)
         return await (begin or event_loop.begin)(call, body=body)

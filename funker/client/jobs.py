@@ -10,19 +10,22 @@ Results are fetched by long polling. Short requests bypass the router if the pro
 from __future__ import annotations
 
 import contextlib
+import json
 import time
 from base64 import b64decode
 from collections.abc import Callable, Generator, Mapping
 from typing import Any, TypeVar, cast
 
-from funker.client import call_encoding, jobs_api
+from funker.client import call_encoding, failed_responses, jobs_api
 from funker.client.builtin_request import BuiltinRequest
 from funker.client.caller_settings import max_body, own_service
 from funker.client.caller_warnings import warn_caller
 from funker.client.transport import pool
 from funker.protocol.errors import DeadlineExceeded, PayloadTooLarge
 from funker.protocol.key_permissions import JOBS
-from funker.protocol.messages import Call, Error, Result
+from funker.protocol.messages import JSON, Call, Error, Result
+from funker.protocol.type_parameter import with_types
+from funker.protocol.values import decode_value
 
 T = TypeVar("T")
 
@@ -71,7 +74,7 @@ class Job:
 
         Only the first signal for each name counts. Later ones return False.
         """
-        content_type, body = call_encoding.encode_value(value)
+        content_type, body = call_encoding.encode_arguments(value)
         return bool(self._send(jobs_api.signal(self.id, name, content_type, body))["is_new"])
 
     def steps(self) -> list[dict[str, Any]]:
@@ -91,7 +94,7 @@ class Job:
         """Wait for the job to finish, and return its result.
 
         Raises the job's `CallError` if the job failed, and `DeadlineExceeded` after `timeout`
-        seconds. Like `funker.call`, it returns a response with a status of 5xx.
+        seconds.
         """
         deadline = None if timeout is None else time.monotonic() + timeout
         max_wait_s = jobs_api.SHORT_POLL_S  # only a short poll may use a ticket
@@ -138,13 +141,31 @@ def submitted(reply: jobs_api.Submitted) -> Job:
 
 def decode_job_result(reply: Mapping[str, Any]) -> Any:
     """Decode a finished job's result, or raise its `CallError`."""
-    if "value" in reply:
-        return reply["value"]
-    if "body" in reply:
-        return call_encoding.decode_value(reply["content_type"], b64decode(reply["body"]))
+    if "value" in reply or "body" in reply:
+        if "failure" not in reply:
+            return decode_content(reply)
+        content_type, body = encoded_content(reply)
+        result = Result(id="", content_type=content_type, http=reply["failure_http"], body=body)
+        raise failed_responses.error_of(
+            result.replace(id=reply["failure"].get("id")), reply.get("function", "")
+        )
     default_error = {"code": "cancelled", "message": f"the job {reply['id']} was cancelled"}
     http = {"http": reply["failure_http"]} if "failure_http" in reply else {}
     raise Error(**default_error | reply.get("failure", {}) | http).exception()
+
+
+def decode_content(fields: Mapping[str, Any]) -> Any:
+    """Decode the result of a job or a step. Raises `ProtocolError`."""
+    if "value" in fields and "types" not in fields:
+        return fields["value"]
+    return decode_value(*encoded_content(fields))
+
+
+def encoded_content(fields: Mapping[str, Any]) -> tuple[str, bytes]:
+    """Return the content type and the body of a `value` with its `types`, or of a `body`."""
+    if "value" in fields:
+        return with_types(JSON, fields.get("types", "")), json.dumps(fields["value"]).encode()
+    return fields["content_type"], b64decode(fields["body"])
 
 
 def build_jobs_call(

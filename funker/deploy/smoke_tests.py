@@ -1,7 +1,7 @@
 """Smoke tests (`checks`): calls that a new version must pass before it gets traffic.
 
 x=1 y=2 => 3      arguments as for `funker call`, and the expected result: JSON if it parses
-name=Ada          any result passes, unless it has an HTTP status of 5xx
+name=Ada          any result passes, unless it has an HTTP status of 400 or more
 """
 
 from __future__ import annotations
@@ -14,12 +14,12 @@ from typing import Any
 from funker.backends.deployment import old_version_hint
 from funker.backends.errors import DeployFailed
 from funker.backends.interfaces.combined import EnvironmentBackend
-from funker.client.call_encoding import decode_value
 from funker.client.transport.base import invoke
-from funker.progress_log import report_warning
 from funker.protocol import arguments
 from funker.protocol.errors import CallError
 from funker.protocol.messages import TEXT_ARGUMENTS
+from funker.protocol.type_parameter import without_types
+from funker.protocol.values import decode_value
 from funker.spec import SpecError
 
 #: Encodes a call's arguments as a JSON object.
@@ -57,10 +57,8 @@ def check(
                 ) from None
             if not expected and result.http and (status := result.http["status"]) >= 400:
                 problem = f"the check `{text}` got status {status}"
-                if status >= 500:
-                    raise DeployFailed(f"{function}: {problem}", hint=hint)
-                report_warning(problem)
-            actual = decode_value(result.content_type, result.body or b"")
+                raise DeployFailed(f"{function}: {problem}", hint=hint)
+            actual = decode_value(without_types(result.content_type), result.body or b"")
             if expected and actual != expected[0]:
                 raise DeployFailed(
                     f"{function}: the check `{text}` got {json.dumps(actual, default=str)}",

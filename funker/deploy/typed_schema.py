@@ -10,7 +10,6 @@ from typing import Any
 from funker.backends.errors import BackendError
 from funker.backends.interfaces.images import ImageBuilder
 from funker.backends.models import PreparedImage
-from funker.images.source.handler_arguments import declares_result
 from funker.images.source.reader import Source
 from funker.progress_log import report_progress, report_warning
 from funker.spec.signature import Signature
@@ -80,8 +79,6 @@ def _report(
     assert source.handler_file is not None
     file = PurePosixPath(source.handler_file).relative_to(source.function_dir)
     arguments = ["-m", "funker_runtime.sdk.validation.describe", str(file), source.handler]
-    if declares_result(source):
-        arguments.append("result")
     try:
         output = backend.run_python(image, arguments, env=env, timeout_s=DESCRIBE_TIMEOUT_S)
         return dict(json.loads(output.rstrip().rpartition("\n")[2]))

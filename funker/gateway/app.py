@@ -125,7 +125,6 @@ class App:
         self,
         router: LoopTransport,
         *,
-        timeout_s: float,
         tracebacks: bool,
         refresher: FunctionCacheRefresher,
         clients: ClientAddresses,
@@ -138,7 +137,6 @@ class App:
         self._router = router
         self._leased = leased
         self._tracer = tracer
-        self._timeout_s = timeout_s
         self._tracebacks = tracebacks
         self._max_body = max_body()
         self._refresher = refresher
@@ -159,7 +157,7 @@ class App:
         self._endpoints.state.clients = clients
         self._endpoints.state.functions = refresher
         self._endpoints.state.admitter = admitter
-        self._mcp = Mcp(router, refresher, admitter, timeout_s)
+        self._mcp = Mcp(router, refresher, admitter)
 
     async def __call__(self, cycle: RequestCycle) -> None:
         head = cycle.head
@@ -292,7 +290,7 @@ class App:
         try:
             try:
                 body, body_stream = await self._read_body(request, cycle, count_buffered)
-                call = request.call(body, self._timeout_s, upload=body_stream is not None)
+                call = request.call(body, upload=body_stream is not None)
                 if body_stream is not None and target.function == ASYNC:
                     raise PayloadTooLarge(
                         f"the body of a job may have at most {self._max_body} bytes",
@@ -308,7 +306,7 @@ class App:
                 while isinstance(outcome, Error) and outcome.code in _REPEATED_CODES:
                     verdicts = verdicts or Verdicts()
                     request = await self._admit_again(request, cycle, outcome, verdicts)
-                    repeated = request.call(body, self._timeout_s, upload=call.upload)
+                    repeated = request.call(body, upload=call.upload)
                     if target.function in _CLIENT_AWARE_FUNCTIONS:
                         repeated = await self._for_job_service(
                             repeated, request, cycle.head, verdicts

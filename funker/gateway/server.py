@@ -2,7 +2,6 @@
 
 FUNKER_HTTP             the listen address: `[HOST:]PORT` (8080), or `fd:N` for an open socket
 FUNKER_PROXY_HTTP       the listen address for reverse proxies' requests to adopted services
-FUNKER_HTTP_TIMEOUT     how long a request waits for its response (2m)
 FUNKER_HTTP_TRACEBACKS  `1`: error responses include the function's traceback
 FUNKER_ACCESS_LOG       `1`: write one line of JSON per request to standard output
 FUNKER_MAX_BODY         the maximum size of a request or response body, in bytes, except for streams
@@ -62,11 +61,9 @@ from funker.gateway.request.forwarded import ClientAddresses, trusted_proxies
 from funker.gateway.request.sessions import Sessions
 from funker.gateway.request.tracing import open_tracer
 from funker.gateway.sockets import max_connections, open_listener
-from funker.protocol.defaults import DEFAULT_CALL_DEADLINE_S
 from funker.protocol.errors import FunkerError
 from funker.protocol.key_files import client_keys
 from funker.service.caddy_secret import caddy_secret
-from funker.spec.parse.values import parse_duration
 from funker.spec.route import host_name
 from funker.util import malloc_trim, process_log
 
@@ -150,9 +147,6 @@ async def serve(
     environ: Mapping[str, str], sockets: Sockets, processes: Processes, budgets: Budgets
 ) -> None:
     """Serve until SIGTERM or SIGINT. Raises `FunkerError`."""
-    request_timeout_s = parse_duration(
-        environ.get("FUNKER_HTTP_TIMEOUT") or DEFAULT_CALL_DEADLINE_S, field="FUNKER_HTTP_TIMEOUT"
-    )
     tracebacks = environ.get("FUNKER_HTTP_TRACEBACKS") == "1"
     clients = ClientAddresses(
         trusted_proxies(environ.get("FUNKER_TRUSTED_PROXIES", "")),
@@ -168,16 +162,11 @@ async def serve(
         )
         await stack.enter_async_context(on_demand_tls.serving(sockets.tls_checks, refresher))
         admitter = Admitter(router, refresher, clients, budgets)
-        reservations = Reservations(
-            router,
-            timeout_s=request_timeout_s,
-            is_on_swarm=bool(environ.get("FUNKER_GATEWAYS_HOST")),
-        )
+        reservations = Reservations(router, is_on_swarm=bool(environ.get("FUNKER_GATEWAYS_HOST")))
         leased = LeasedCaller(router, router_address=router_address(environ), max_body=max_body())
         stack.callback(leased.close)
         app = App(
             router,
-            timeout_s=request_timeout_s,
             tracebacks=tracebacks,
             refresher=refresher,
             clients=clients,

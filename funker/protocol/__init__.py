@@ -9,6 +9,9 @@ call_record       the record of one call
 framing           length-prefix framing for the chunks of a streamed result
 flow_control      window-based flow control and retransmission for streams
 arguments         parses call arguments from command lines, query strings and forms
+values            the encoding of Python values: plain JSON, with its types beside it
+type_parameter    the parameter of a content type that has these types
+response          `funker.Response`: a result with an HTTP status and headers
 call_ledger       a replica's admission checks and duplicate detection
 retry_policy      per-function call policy, retries and exponential backoff
 defaults          defaults and limits that several processes share

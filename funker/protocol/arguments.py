@@ -14,10 +14,24 @@ _SPACES = re.compile(" *")
 
 
 def value(text: str, largest: int | None = None) -> Any:
+    """Return the value of a text whose parameter has no annotation.
+
+    JSON is parsed, except for a number that wouldn't print back the same, such as `1.10` or `12e3`.
+    `largest` is the largest integer of a receiver whose numbers are doubles.
+    """
+    parsed = json_or_text(text, largest)
+    if isinstance(parsed, str | list | dict):
+        return parsed
+    printed = json.dumps(parsed)
+    if largest is not None and isinstance(parsed, float):  # JavaScript prints these differently
+        return text if "e" in printed or parsed.is_integer() or printed != text else parsed
+    return parsed if printed == text else text
+
+
+def json_or_text(text: str, largest: int | None = None) -> Any:
     """Parse `text` as JSON, or return it unchanged if it isn't valid JSON.
 
-    Numbers that would lose precision, such as long ids, remain strings. `largest` is the largest
-    integer that the receiver can represent.
+    Numbers that would lose precision, such as long ids, remain strings.
     """
     try:
         return parse_json(text, largest)
@@ -26,10 +40,10 @@ def value(text: str, largest: int | None = None) -> Any:
 
 
 def to_json(texts: Mapping[str, str]) -> bytes:
-    """Return a JSON object on one line with the `value` of each text. `1.10` keeps its spelling."""
+    """Return a JSON object on one line in which each number keeps its spelling, as `1.10`."""
     members = []
     for name, text in texts.items():
-        parsed = value(text)
+        parsed = json_or_text(text)
         is_literal = not isinstance(parsed, str) and text.strip().isprintable()
         literal = text.strip("\r\n") if is_literal else json.dumps(parsed, ensure_ascii=False)
         members.append(f"{json.dumps(name, ensure_ascii=False)}: {literal}")

@@ -7,12 +7,14 @@ from typing import Any, NamedTuple
 
 #: The outcome of a call whose function responded with an HTTP status of 500 or above.
 SERVER_ERROR = "server_error"
+#: The error code of a job or a command whose function responded with a status from 400 to 499.
+CLIENT_ERROR = "client_error"
 #: Recorded paths are truncated to this length.
 MAX_PATH_CHARS = 200
 
 
 def outcome_of_status(status: int) -> tuple[str, str]:
-    """Return the outcome and the error message of a call or job that responded with this status."""
+    """Return the outcome and the error message of a call that responded with this status."""
     return (SERVER_ERROR, f"responded with status {status}") if status >= 500 else ("ok", "")
 
 

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-#: Default deadline of a call, including the time spent waiting for a replica.
+#: The least time for which a call without a deadline waits for a router, or for a replica.
 DEFAULT_CALL_DEADLINE_S = 120.0
+#: How much longer than the handler's timeout a call waits by default.
+QUEUE_ALLOWANCE_S = 60.0
 #: Default limit on a handler's run time (the `timeout` setting).
 DEFAULT_HANDLER_TIMEOUT_S = 60.0
 #: Default limit on loading a handler. Exceeding it usually means that an import hangs, for example
@@ -54,6 +56,14 @@ RUN_ONCE_VARIABLE = "FUNKER_RUN_ONCE"
 LOOPBACK_ONLY_VARIABLE = "FUNKER_LOOPBACK_ONLY"
 #: Returns 200 once a gateway can route requests.
 GATEWAY_READINESS_PATH = "/healthz?ready"
+
+
+def default_wait_s(timeout_s: float) -> float:
+    """Return how long a call without a deadline may wait to start, given its function's timeout.
+
+    Once it has started, only that timeout limits it.
+    """
+    return max(DEFAULT_CALL_DEADLINE_S, timeout_s + QUEUE_ALLOWANCE_S)
 
 
 def web_drain_timeout(longest_wait_s: float) -> float:

@@ -18,8 +18,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any, ClassVar
 
+from funker.protocol.response import Response
+
 #: The HTTP statuses that a `CallerError` may have.
 CALLER_STATUSES = range(400, 500)
+#: Those for which jobs and steps use their retries: Request Timeout and Too Many Requests.
+RETRIED_CALLER_STATUSES = (408, 429)
 #: The message of `replica_lost` for a resend without a body, if no router has dispatched the call.
 NEVER_DISPATCHED = "no replica knows the call"
 
@@ -51,6 +55,8 @@ class CallError(FunkerError):
     code: ClassVar[str] = ""
     #: The HTTP status of responses with this error.
     status: int = 500
+    #: The function's response, if the call has failed by a status of 400 or more.
+    response: Response | None = None
     #: Who is at fault: `caller`, `function` or `platform`.
     fault: ClassVar[str] = "platform"
     #: Whether this code always implies that the function didn't start.
@@ -107,10 +113,10 @@ class CallError(FunkerError):
 
 
 class FunctionError(CallError):
-    """Raised when the handler raised an exception, or returned a value that can't be serialized.
+    """Raised when the handler raised an exception, responded with 5xx, or has an invalid result.
 
-    Fix the handler. The error includes its traceback. Arguments that don't fit the handler's
-    parameters are the caller's fault, and have HTTP status 400.
+    Fix the handler. The error includes its traceback, or its `response`. Arguments that don't fit
+    the handler's parameters are the caller's fault, and have HTTP status 400.
     """
 
     code = "function_error"
@@ -119,7 +125,7 @@ class FunctionError(CallError):
 
 
 class BadRequest(FunctionError):
-    """Raised when a typed handler's arguments are invalid, or an HTTP body, such as broken JSON.
+    """Raised when arguments don't fit their annotations, or a body is invalid, as broken JSON is.
 
     Fix the request. The handler didn't run, unless it has raised a `CallerError`, which has this
     code with a status of its own.
@@ -135,7 +141,8 @@ class CallerError(BadRequest):
 
     Fix the request. A handler writes `raise funker.CallerError("no such order", status=404)`. The
     status is between 400 and 499, and `headers` are added to the HTTP response. The call isn't
-    retried, and doesn't count as a failure of the function.
+    retried, and doesn't count as a failure of the function. Callers also get this error for a
+    response with such a status, which it has as `response`.
     """
 
     #: Whether another function has raised it. A handler that doesn't catch such an error has
@@ -322,13 +329,18 @@ def caller_status(code: str, http: Mapping[str, Any] | None) -> int:
     return status if status in CALLER_STATUSES else 0
 
 
+def is_final_status(status: int) -> bool:
+    """Whether a job or a step that has failed with this status must not be retried."""
+    return status in CALLER_STATUSES and status not in RETRIED_CALLER_STATUSES
+
+
 def call_error(code: str, message: str, **details: Any) -> CallError:
     """Build the exception for the fields of an ERROR message.
 
     An unknown code, which a newer peer may send, results in a plain `CallError` with that code.
     """
     details.pop("process", None)  # used only for call records
-    details.pop("invalid_arguments", None)  # used only for call records and HTTP statuses
+    has_invalid_arguments = details.pop("invalid_arguments", None)
     http = details.pop("http", None)
     if status := caller_status(code, http):
         error = CallerError(message, status=status, headers=http["headers"], **details)
@@ -337,4 +349,7 @@ def call_error(code: str, message: str, **details: Any) -> CallError:
     cls = CODES.get(code)
     if cls is None:
         cls = type("CallError", (CallError,), {"code": code})
-    return cls(message, **details)
+    failure = cls(message, **details)
+    if has_invalid_arguments:
+        failure.status = BadRequest.status
+    return failure

@@ -223,7 +223,8 @@ class Call(Message, kind="CALL"):
     function: str
     #: Handler timeout, measured from ACCEPT. None applies the function's own timeout.
     timeout_ms: Count | None = None
-    #: Time left until the caller's deadline when the message was sent.
+    #: Time left until the caller's deadline when the message was sent. Without one, the call
+    #: may wait for `default_wait_s`, and then run until its timeout.
     deadline_ms: Count | None = None
     #: Session of the target replica. Needed because IP addresses are reused.
     session: str = ""
@@ -263,6 +264,8 @@ class Call(Message, kind="CALL"):
     max_answer: Count = 0
     #: Initial flow control window for a streamed result, in bytes. 0 disables streaming.
     stream: Count = 0
+    #: A NUL and its types (see `values`) may follow each JSON item of the stream.
+    typed_items: bool = False
     #: Bytes of the result that the caller has received, or 1 if an upload has begun. If nonzero,
     #: the call can't be restarted.
     seen: Count = 0

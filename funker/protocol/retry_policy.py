@@ -49,6 +49,8 @@ class CallPolicy(NamedTuple):
     wakes: bool = False
     #: The limit on the starts of its jobs, such as `10/m`. The job service enforces it.
     job_rate: str = ""
+    #: The function's timeout, or 0 if unknown. The router takes it from beside the JSON's policy.
+    timeout_s: float = 0.0
 
     def retry_delay(
         self, error: Error, *, id: str, attempt: int, idempotent: bool = False
@@ -98,6 +100,7 @@ class CallPolicy(NamedTuple):
 
     def to_json(self) -> dict[str, Any]:
         fields = self._asdict()
+        del fields["timeout_s"]
         return {
             name: fields[name] for name in fields if name not in _OMITTED_IF_UNSET or fields[name]
         }

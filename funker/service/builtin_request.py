@@ -10,9 +10,9 @@ import json
 from collections.abc import Mapping
 from typing import Any, ClassVar
 
-from funker.client.call_encoding import decode_value
 from funker.protocol.errors import ProtocolError
 from funker.protocol.messages import Call
+from funker.protocol.values import decode_value
 from funker.spec.attachments import Value
 from funker.spec.parse.values import SpecError
 

@@ -55,7 +55,7 @@ class Signature(NamedTuple):
     #: The JSON schema of a typed handler's arguments, as pydantic generates it during a deploy: an
     #: object schema, with `$defs` for models. Empty if unknown; `parameters` then has to do.
     schema: Mapping[str, Any] = {}
-    #: What a handler with `@funker.typed(result=True)` returns: `json`, `text`, `bytes`, or `items`
+    #: What a handler with `@funker.typed` returns: `json`, `text`, `bytes`, or `items`
     #: for a stream of JSON values. Empty if unknown.
     result_kind: str = ""
     #: The JSON schema of a `json` result, or of one of its `items`, with `$defs` of its own.

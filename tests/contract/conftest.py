@@ -27,11 +27,12 @@ from funker.backends.interfaces.connections import Controller, Transport
 from funker.backends.local.backend import Local
 from funker.backends.local.process import remove_tree
 from funker.backends.models import Deployment
-from funker.client.call_encoding import decode_value, encode_value
+from funker.client.call_encoding import encode_value
 from funker.client.transport.base import invoke
 from funker.images.source.reader import read_source
 from funker.protocol import errors
 from funker.protocol.status import FunctionStatus, RouterStatus
+from funker.protocol.values import decode_value
 from funker.spec import FunctionSpec
 from tests.backend_cases import local, on_backends, swarm
 from tests.swarm import kept_controller

@@ -13,8 +13,9 @@ from typing import Any
 
 import pytest
 
-from funker.client.call_encoding import decode_value, encode_value
+from funker.client.call_encoding import encode_value
 from funker.client.transport.base import invoke
+from funker.protocol.values import decode_value
 from funker.spec import Triggers
 from tests.faults import ledger, plans
 from tests.faults.harness import Harness

@@ -38,7 +38,7 @@ SHOP = """
 TYPED = """
     import funker
 
-    @funker.typed(result=True)
+    @funker.typed
     def handle(count: int) -> str:
         return "x" * count
 """

@@ -302,7 +302,7 @@ def test_the_official_client_gets_typed_results_and_errors_of_the_caller(local_p
         class Account(BaseModel):
             name: str
 
-        @funker.typed(result=True)
+        @funker.typed
         def handle(name: str, count: int = 1) -> list[Account]:
             if name != "ada":
                 raise funker.CallerError("no such account", status=404)

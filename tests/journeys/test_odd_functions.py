@@ -49,9 +49,8 @@ def plain(parameters, *, before="", body="pass", **more):
 
 
 def typed(parameters, *, before="", result="", **more):
-    decorator = f"@funker.typed(result={bool(result)})"
     head = f"def handle({parameters}) -> {result or None}"
-    return Odd(f"{IMPORTS}{PYDANTIC}{before}\n{decorator}\n{head}: ...\n", **more)
+    return Odd(f"{IMPORTS}{PYDANTIC}{before}\n@funker.typed\n{head}: ...\n", **more)
 
 
 def javascript(body, *options, before="", **more):

@@ -29,14 +29,14 @@ PRIVATE = {
             due: datetime.date | None
             tags: list[str] = []
 
-        @funker.typed(result=True)
+        @funker.typed
         def handle(order: Order) -> list[Order]:
             return [order]
     """,
     "reverse": """
         import funker
 
-        @funker.typed(result=True)
+        @funker.typed
         def handle(data: bytes) -> bytes:
             return data[::-1]
     """,

@@ -10,7 +10,7 @@ from funker.spec import signature
 HANDLER = """
 import funker
 
-@funker.typed(result=True)
+@funker.typed
 def handle(id: int) -> list[str]: ...
 """
 

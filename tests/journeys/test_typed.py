@@ -154,7 +154,7 @@ def test_a_deploy_stores_the_schema_of_the_result_and_warns_about_an_inexact_one
         KINDS = ["letter", "card"]
         KINDS.append(os.environ["FUNKER_FUNCTION"])  # only replicas have this variable
 
-        @funker.typed(result=True)
+        @funker.typed
         def handle(kind: Literal[tuple(KINDS)]) -> Mail:
             return {"sender": kind}
     """

@@ -21,7 +21,7 @@ from funker_runtime.sdk.validation.typed_parameters import TypedParameters
 
 TOOLS = Path(__file__).parent / "typed_tools"
 PINNED = Path(__file__).parent / "mcp_clients" / "fastmcp.txt"
-#: The deliberate differences, which docs/reference/typed.md lists: the handler, and its arguments.
+#: The deliberate differences, which docs/reference/mcp.md lists: the handler, and its arguments.
 DIFFERENCES = [
     ("optional_bytes", {"data": "data:text/plain;base64,aGk="}),
     ("dataclass", {"city": "Oslo"}),
@@ -89,7 +89,7 @@ def test_the_schemas_have_the_same_parameters(fastmcp, cases):
 
 def structured_result_of(handler, arguments, output):
     """Return the structured content that `/mcp` makes of a result, or None for an error."""
-    with funker.testing.functions(tool=funker.typed(handler, result=True)):
+    with funker.testing.functions(tool=funker.typed(handler)):
         try:
             value = funker.function("tool")(arguments)
         except funker.BadRequest:

@@ -24,9 +24,10 @@ from docker import DockerClient
 from funker.backends.interfaces.connections import Transport
 from funker.backends.swarm.backend import Swarm
 from funker.backends.swarm.engine.client import connect
-from funker.client.call_encoding import decode_value, encode_value
+from funker.client.call_encoding import encode_value
 from funker.client.transport.base import invoke
 from funker.protocol import errors
+from funker.protocol.values import decode_value
 from tests.command_line import FUNKER
 from tests.limits import NEVER_S
 from tests.waiting import result_of

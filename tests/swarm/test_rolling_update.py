@@ -263,7 +263,7 @@ def test_two_gateways_finish_slow_requests_during_an_update(
 
     requests = []
     with ThreadPoolExecutor(17) as pool:
-        update = pool.submit(run.ok, "up", env={"FUNKER_HTTP_TIMEOUT": "3m"}, timeout=300)
+        update = pool.submit(run.ok, "up", env={"FUNKER_HTTP_TRACEBACKS": "1"}, timeout=300)
         while not update.done():
             requests += [pool.submit(is_served, host) for host in addresses]
             wait([update], timeout=4)

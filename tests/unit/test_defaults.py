@@ -12,10 +12,8 @@ import pytest
 from funker.backends.controller_settings import CONTROLLER_SETTINGS
 from funker.backends.swarm.services.network import DEFAULT_SUBNET
 from funker.client import caller_settings
-from funker.gateway import server as gateway
 from funker.images import unused_images
 from funker.jobs import retention
-from funker.protocol.defaults import DEFAULT_CALL_DEADLINE_S
 from funker.router import settings as router_settings
 from funker.spec import FunctionConfig, ScalePolicy, parse_duration
 from funker.spec.parse.values import parse_size
@@ -36,7 +34,6 @@ VARIABLES: list[tuple[ModuleType, str, float]] = [
     (router_settings, "FUNKER_MAX_BODY", ROUTER.body),
     (router_settings, "FUNKER_QUEUE_LIMIT", ROUTER.queue),
     (router_settings, "FUNKER_QUEUE_BYTES", ROUTER.queued_bytes),
-    (gateway, "FUNKER_HTTP_TIMEOUT", DEFAULT_CALL_DEADLINE_S),
     (retention, "FUNKER_JOBS_KEEP", RETENTION.done_s),
     (retention, "FUNKER_JOBS_KEEP_SIZE", RETENTION.done_bytes),
     (retention, "FUNKER_JOBS_KEEP_DEAD", RETENTION.dead_s),

@@ -138,7 +138,7 @@ def call(
 
         def call_once(cancel: threading.Event) -> None:
             outcome = connection.run(new_call(), cancel=cancel)
-            results.check_status(result_of(outcome), full_name, warns=False)
+            results.check_status(result_of(outcome), full_name)
 
         samples = _run_load_test(call_once, repeat, concurrency, output_format)
     raise typer.Exit(_exit_code(samples))

@@ -22,7 +22,7 @@ _HANDLER_TEMPLATE = '''\
 import funker
 
 
-@funker.typed(result=True)
+@funker.typed
 def handle(name: str = "world") -> str:
     """`funker call {name} name=Ada` returns: Hello, Ada!
 

@@ -11,7 +11,7 @@ from funker.cli import output
 from funker.cli.call_body import as_value, for_pipe, for_terminal
 from funker.cli.exit_codes import UsageError
 from funker.cli.output import Format, as_data, as_json, as_yaml
-from funker.protocol.call_record import SERVER_ERROR, outcome_of_status
+from funker.protocol.call_record import CLIENT_ERROR, SERVER_ERROR
 from funker.protocol.errors import FunctionError
 
 if TYPE_CHECKING:
@@ -20,19 +20,23 @@ if TYPE_CHECKING:
 
 
 class ServerError(FunctionError):
-    """Raised for a response with a status of 500 or above, which counts as a failed call."""
+    """Raised for a response with a status of 500 or above."""
 
     code = SERVER_ERROR
 
 
-def check_status(response: Result | Part, function: str, *, warns: bool = True) -> None:
-    """Raise `ServerError` for an HTTP status of 5xx, and warn of a status of 4xx."""
-    status = response.http["status"] if response.http else 200
-    message = f"{function} responded with status {status}"
-    if outcome_of_status(status)[0] == SERVER_ERROR:
-        raise ServerError(message, id=response.id, replica=response.replica)
-    if status >= 400 and warns:
-        output.warn(message)
+class ClientError(FunctionError):
+    """Raised for a response with a status from 400 to 499."""
+
+    code = CLIENT_ERROR
+
+
+def check_status(response: Result | Part, function: str) -> None:
+    """Raise `FunctionError` for an HTTP status of 400 or more."""
+    if response.http and (status := response.http["status"]) >= 400:
+        error_class = ClientError if status < 500 else ServerError
+        message = f"{function} responded with status {status}"
+        raise error_class(message, id=response.id, replica=response.replica)
 
 
 def print_result(body: bytes, content_type: str, output_format: Format) -> None:

@@ -15,11 +15,13 @@ class Tick(Record):
 
 
 def time_budget_s(call: Call) -> float:
-    """Return the seconds from sending a call until its deadline."""
+    """Return the seconds until a new call's deadline. The default can be renewed."""
     return DEFAULT_CALL_DEADLINE_S if call.deadline_ms is None else call.deadline_ms / 1000
 
 
 def with_remaining_deadline(call: Call, spent_s: float) -> Call | None:
     """Return the call with `spent_s` deducted from its deadline, or None if no time is left."""
     remaining_ms = round((time_budget_s(call) - spent_s) * 1000)
-    return call.replace(deadline_ms=remaining_ms) if remaining_ms > 0 else None
+    if remaining_ms <= 0:
+        return None
+    return call if call.deadline_ms is None else call.replace(deadline_ms=remaining_ms)

@@ -197,6 +197,8 @@ class DirectCall:
         self._actions: list[Action] = []
         self._started_at = now
         self._deadline = now + time_budget_s(call)
+        # Without a deadline, only the replica's timeout limits a call that it has.
+        self._outcome_by = NEVER if call.deadline_ms is None else self._deadline + GRACE_PERIOD_S
         self._cancel_by = NEVER
         self._has_resolved = False
         self._lookup_at = now  # NEVER while a lookup is in progress
@@ -245,9 +247,9 @@ class DirectCall:
                 self._deadline, self._lookup_at, name_deadline, self._own_stack_until, *probes
             )
         elif self.state is DirectCallState.RECONNECTING:
-            due = min(self._deadline + GRACE_PERIOD_S, self._reconnect_deadline, self._reconnect_at)
+            due = min(self._outcome_by, self._reconnect_deadline, self._reconnect_at)
         else:
-            due = min(self._deadline + GRACE_PERIOD_S, self._last_seen_at + HEARTBEAT_TIMEOUT_S)
+            due = min(self._outcome_by, self._last_seen_at + HEARTBEAT_TIMEOUT_S)
         return min(due, self._cancel_by)
 
     # Finding a replica
@@ -366,7 +368,8 @@ class DirectCall:
 
     def _send_call(self, now: float, *, resend: bool) -> None:
         remaining_ms = max(1, round((self._deadline - now) * 1000))
-        message = self._call.replace(session=self._session, deadline_ms=remaining_ms, resend=resend)
+        deadline_ms = None if self._call.deadline_ms is None else remaining_ms
+        message = self._call.replace(session=self._session, deadline_ms=deadline_ms, resend=resend)
         self._actions.append(SendTo(self._address, message))
 
     # While a replica has the call
@@ -475,7 +478,7 @@ class DirectCall:
             self._fail("cancelled", "cancelled by the caller")
         elif self.state is DirectCallState.SEEKING:
             self._continue_seeking(now)
-        elif now >= self._deadline + GRACE_PERIOD_S:
+        elif now >= self._outcome_by:
             if self.state is not DirectCallState.RECONNECTING:
                 self._actions.append(SendTo(self._address, Cancel(id=self._call.id)))
             self._fail("deadline_exceeded", "the deadline passed while the call was running")

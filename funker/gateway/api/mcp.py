@@ -133,20 +133,18 @@ class _Exchange:
 
 
 class Mcp:
-    """The MCP endpoint. `timeout_s` is how long a tool call may wait for its result to begin."""
+    """The MCP endpoint."""
 
     def __init__(
         self,
         router: LoopTransport,
         refresher: FunctionCacheRefresher,
         admitter: Admitter,
-        timeout_s: float,
     ) -> None:
         self._router = router
         self._refresher = refresher
         self._cache = refresher.cache
         self._admitter = admitter
-        self._timeout_s = timeout_s
         self._tools = ToolCache(router)
 
     async def __call__(self, cycle: RequestCycle) -> None:
@@ -236,7 +234,7 @@ class Mcp:
             return tool_calls.invalid_arguments(f"a text or data URL can't be read: {error}")
         except RecursionError:
             return tool_calls.invalid_arguments(TOO_DEEP, tool_calls.CORRECT_ARGUMENTS_ADVICE)
-        call = request(tool.function, body, content_type, deadline=self._timeout_s).replace(
+        call = request(tool.function, body, content_type).replace(
             id=exchange.call_id(message.id),
             credential=credential,
             source="mcp",

@@ -56,8 +56,8 @@ UPGRADE_REQUIRED = 426
 _MIN_STREAM_S = 0.001
 _EVENT_STREAM = b"text/event-stream"
 _COLD_START_HINT = (
-    "Try again in a moment. With `--min 1` the app never sleeps, and FUNKER_HTTP_TIMEOUT of "
-    "`funker up` lets requests wait longer."
+    "Try again in a moment. With `--min 1` the app never sleeps, and a longer `--timeout` "
+    "lets requests wait longer."
 )
 #: Pregenerated random request ids. A system call for each id would cost 2 µs.
 _request_ids: list[str] = []
@@ -96,7 +96,7 @@ class ProxyRequest(RequestHandler):
         self._started_at = self._admitted_at = time.monotonic()
         timeout = request.client_timeout()
         # When the wait for a reservation, or for the next bytes of the response, times out.
-        self._deadline = self._started_at + (reservations.timeout_s if timeout is None else timeout)
+        self._deadline = self._started_at + (request.max_wait_s if timeout is None else timeout)
         # The overall deadline from the client's `X-Timeout` header.
         self._client_deadline = self._deadline if timeout is not None else math.inf
         self._is_chunked = b"transfer-encoding" in request.client_headers

@@ -348,7 +348,7 @@ class ReservationPool:
             # The router records this method and path if the reservation isn't granted.
             path = waiting.function_path[:MAX_PATH_CHARS]
             http = {"method": waiting.method, "path": path, "query": "", "headers": []}
-            call = request(self._key.function, b"", deadline=self.reservations.timeout_s)
+            call = request(self._key.function, b"", deadline=waiting.max_wait_s)
             call = call.replace(
                 visit=True, upload=True, stream=WINDOW_BYTES, http=http, **self._key._asdict()
             )
@@ -435,14 +435,11 @@ class ReservationPool:
 
 
 class Reservations:
-    """All reservation pools of this process. `timeout_s` is how long a request waits for a slot."""
+    """All reservation pools of this process."""
 
-    def __init__(
-        self, router: LoopTransport, *, timeout_s: float, is_on_swarm: bool = False
-    ) -> None:
+    def __init__(self, router: LoopTransport, *, is_on_swarm: bool = False) -> None:
         self.router = router
         self.is_on_swarm = is_on_swarm
-        self.timeout_s = timeout_s
         self._pools: dict[tuple[str, str, str, bool, str], ReservationPool] = {}
         # Tokens missing from each function's sample bucket.
         self._samples_taken: dict[str, int] = {}

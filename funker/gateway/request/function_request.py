@@ -21,11 +21,12 @@ from funker.gateway.request.headers import PARENT_HEADER, filter_request_headers
 from funker.gateway.request.public_paths import is_below
 from funker.gateway.request.routes import Target
 from funker.gateway.request.sessions import Sessions
-from funker.protocol.defaults import DEFAULT_CALL_DEADLINE_S
+from funker.protocol.defaults import default_wait_s
 from funker.protocol.errors import FunctionNotFound
 from funker.protocol.flow_control import WINDOW_BYTES
 from funker.protocol.http_tokens import PUBLIC_PATH_CREDENTIAL
 from funker.protocol.messages import BYTES, JSON, Call, encode, is_id
+from funker.protocol.type_parameter import without_types
 from funker.spec.parse.values import SpecError, parse_duration
 
 URL_HINT = "The URL of a function is /function/NAME."
@@ -162,10 +163,8 @@ class Request:
         text = self._header(b"content-length")
         return int(text) if text.isdecimal() else 0
 
-    def call(
-        self, body: bytes, timeout_s: float = DEFAULT_CALL_DEADLINE_S, *, upload: bool = False
-    ) -> Call:
-        """Create the call, with a deadline of at most `timeout_s`.
+    def call(self, body: bytes, *, upload: bool = False) -> Call:
+        """Create the call, which has a deadline only if the client has set one.
 
         `upload` means that the body follows as a stream. Raises `FunctionNotFound` for an invalid
         name, or `HeadersTooLarge`.
@@ -175,9 +174,8 @@ class Request:
         if not is_function_name(function):
             raise FunctionNotFound(f"no function {function[:128]!r}", hint=URL_HINT)
         default_type = BYTES if body or upload else JSON
-        content_type = self._header(b"content-type") or default_type
+        content_type = without_types(self._header(b"content-type")) or default_type
         timeout = self.client_timeout()
-        deadline = timeout_s if timeout is None else min(timeout, timeout_s)
         id = os.urandom(16).hex()
         self.request_id = self.request_id or id
         headers = [
@@ -189,7 +187,7 @@ class Request:
         call = Call(
             id=id,
             function=function,
-            deadline_ms=milliseconds(deadline),
+            deadline_ms=None if timeout is None else milliseconds(timeout),
             content_type=content_type,
             http={"method": self.method, "path": path, "query": query, "headers": headers},
             credential=self.credential,
@@ -231,6 +229,11 @@ class Request:
             except SpecError:
                 pass  # OpenFaaS ignores invalid values, too
         return None
+
+    @property
+    def max_wait_s(self) -> float:
+        """How long the request waits for a replica, unless the client has set a timeout."""
+        return default_wait_s(self.function.status.timeout_s or 0.0)
 
     @property
     def is_head(self) -> bool:

@@ -19,6 +19,7 @@ from funker.gateway.response.prefix_rewrite import rewrite_for_prefix
 from funker.protocol.errors import CODES, BadRequest, ProtocolError, QueueFull
 from funker.protocol.key_permissions import ASYNC
 from funker.protocol.messages import Error, Part, Result
+from funker.protocol.type_parameter import without_types
 from funker.telemetry.proxy_stats import ASLEEP
 
 #: The hint repeats the cause, because a browser's error page has no message.
@@ -216,7 +217,7 @@ def _result_response(result: Result | Part, *, is_head: bool) -> Response:
     function_headers = [(name.lower(), value) for name, value in http["headers"]]
     # A default type would overwrite that of a cached response (RFC 9111, 4.3.4).
     if status != 304 and not any(name == "content-type" for name, _ in function_headers):
-        function_headers.append(("content-type", result.content_type))
+        function_headers.append(("content-type", without_types(result.content_type)))
     # An empty type means that a web server has sent none.
     function_headers = [header for header in function_headers if header != ("content-type", "")]
     headers = _checked_headers(function_headers)

@@ -15,7 +15,7 @@ from funker.images.source.decorators import (
     parameter_names,
 )
 from funker.images.source.python_modules import parse_file
-from funker.images.source.typed_usage import has_typed_result, is_typed
+from funker.images.source.typed_usage import is_typed
 from funker.spec.parse.values import SpecError
 from funker.spec.signature import BODY_ANNOTATIONS, FILE_ANNOTATIONS, Parameter, Signature
 from funker.spec.signature_schema import module_types
@@ -63,12 +63,6 @@ def signature_of(source: Source | None, config: FunctionConfig) -> Signature:
         if reads_body and len(declared) == 1 and is_annotated(declared[0], BODY_ANNOTATIONS):
             signature = signature._replace(takes_body=True)
     return signature._replace(doc=config.description or signature.doc)
-
-
-def declares_result(source: Source) -> bool:
-    """Whether the handler has `@funker.typed(result=True)`."""
-    function = _handler(source)
-    return function is not None and has_typed_result(function, _module(source))
 
 
 def has_hidden_definition(source: Source) -> bool:

@@ -21,16 +21,6 @@ def is_typed(function: ast.FunctionDef | ast.AsyncFunctionDef, module: ast.Modul
     return any(_refers_to_typed(decorator, module) for decorator in function.decorator_list)
 
 
-def has_typed_result(function: ast.FunctionDef | ast.AsyncFunctionDef, module: ast.Module) -> bool:
-    """Whether a function in `module` has the decorator `funker.typed(result=True)`."""
-    return any(
-        keyword.arg == "result" and ast.unparse(keyword.value) == "True"
-        for decorator in function.decorator_list
-        if isinstance(decorator, ast.Call) and _refers_to_typed(decorator, module)
-        for keyword in decorator.keywords
-    )
-
-
 def _refers_to_typed(tree: ast.AST, module: ast.Module) -> bool:
     package_names = {"funker"}
     decorator_names = set()

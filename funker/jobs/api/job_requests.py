@@ -261,10 +261,8 @@ class Result(SingleJobRequest):
 
     async def handle(self, jobs: JobsContext, call: Call) -> object:
         job = await jobs.wait_until_finished(self.id, call.caller, self.wait)
-        reply = {"id": job.id, "state": job.state, **serialize.result(job)}
-        if job.state != State.DONE and serialize.has_response(job):
-            # `state` says that there is a response, and `job_state` that the job has failed.
-            reply |= {"state": State.DONE, "job_state": job.state}
+        reply = {"id": job.id, "function": job.function, "state": job.state}
+        reply |= serialize.result(job)
         if job.state not in FINAL and (reason := jobs.describe(job)["says"]):
             reply["says"] = reason
         return reply

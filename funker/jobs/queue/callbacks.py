@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Callable
+from typing import Any
 from urllib.parse import urlsplit
 
 from funker.jobs.queue import retries, serialize
@@ -19,10 +20,12 @@ from funker.jobs.queue.callback_allowlist import (
     Url,
 )
 from funker.jobs.queue.store import FINAL, Job, NewJob, Transition
+from funker.protocol import values
 from funker.protocol.errors import CODES, CallError
 from funker.protocol.http_headers import connection_options
 from funker.protocol.key_permissions import ANONYMOUS_OWNER, CALLBACK, is_reserved
 from funker.protocol.messages import JSON, MAX_BODY, Error, Result
+from funker.protocol.type_parameter import with_types, without_types
 from funker.spec.parse.values import SpecError
 
 #: With exponential backoff, this many retries take about seven minutes.
@@ -91,15 +94,17 @@ def create(job: Job, ended: Transition, now: float, *, max_body: int = MAX_BODY)
         return []
     source = f"callback:{job.id}:{job.attempt}"
     if "://" not in job.callback:
-        summary = {"id": job.id, "function": job.function, "state": ended.state}
-        body = json.dumps(summary | serialize.result(ended)).encode()
+        summary: dict[str, Any] = {"id": job.id, "function": job.function, "state": ended.state}
+        content_type, body = _arguments(summary, ended)
         if len(body) > max_body:
             size = len(ended.answer or b"")
-            body = json.dumps(summary | {"content_type": ended.answer_type, "size": size}).encode()
+            summary |= {"content_type": without_types(ended.answer_type), "size": size}
+            content_type, body = JSON, json.dumps(summary).encode()
         return [
             NewJob(
                 job.callback,
                 body,
+                content_type,
                 source=source,
                 caller=job.caller,
                 is_joint=job.is_joint,
@@ -114,7 +119,7 @@ def create(job: Job, ended: Transition, now: float, *, max_body: int = MAX_BODY)
         body = json.dumps(fields).encode()
     else:
         status = outcome.http["status"] if outcome.http else 200
-        content_type = outcome.content_type
+        content_type = without_types(outcome.content_type)
         body = outcome.body or b""
     callback_headers = [
         ("X-Call-Id", serialize.call_label(job)),
@@ -143,6 +148,22 @@ def create(job: Job, ended: Transition, now: float, *, max_body: int = MAX_BODY)
             http=json.dumps(request),
         )
     ]
+
+
+def _arguments(summary: dict[str, Any], ended: Transition) -> tuple[str, bytes]:
+    """Return the content type and the body of a callback function's arguments."""
+    fields = summary | serialize.result(ended)
+    if serialize.has_response(ended):
+        fields.pop("failure_http", None)  # a callback has this parameter only for a `CallerError`
+    types = fields.pop("types", "")
+    body = json.dumps(fields).encode()
+    try:  # the value's types, at its place among the arguments
+        types = (
+            types and values.split(fields | {"value": values.restored(fields["value"], types)})[1]
+        )
+    except TypeError, ValueError, RecursionError:
+        types = values.TOO_MANY_TYPES  # a Python callback then refuses the call
+    return with_types(JSON, types), body
 
 
 def _forwarded_headers(outcome: Result | Error, *, without: set[str]) -> list[tuple[str, str]]:

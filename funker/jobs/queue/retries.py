@@ -8,8 +8,14 @@ from hashlib import blake2b
 from typing import NamedTuple
 
 from funker.jobs.queue.store import Job, State, Transition
-from funker.protocol.call_record import SERVER_ERROR, outcome_of_status
-from funker.protocol.errors import FunctionError, InitFailed
+from funker.protocol.call_record import CLIENT_ERROR, SERVER_ERROR
+from funker.protocol.errors import (
+    CALLER_STATUSES,
+    BadRequest,
+    FunctionError,
+    InitFailed,
+    is_final_status,
+)
 from funker.protocol.messages import BYTES, Error, Result
 from funker.protocol.retry_policy import REPLICA_LOST_MAX_ATTEMPTS, CallPolicy, backoff_delay
 
@@ -70,10 +76,23 @@ def error_of(outcome: Result | Error) -> Error | None:
     """Return why a call has failed, or None if it has succeeded."""
     if isinstance(outcome, Error):
         return outcome
-    code, message = outcome_of_status(outcome.http["status"] if outcome.http else 200)
-    if code != SERVER_ERROR:
+    if not outcome.http or (status := outcome.http["status"]) < 400:
         return None
-    return Error(id=outcome.id, code=FunctionError.code, message=message, replica=outcome.replica)
+    code = BadRequest.code if status in CALLER_STATUSES else FunctionError.code
+    message = f"responded with status {status}"
+    return Error(
+        id=outcome.id, code=code, message=message, replica=outcome.replica, http=outcome.http
+    )
+
+
+def response_code(response: Result) -> str:
+    """Return the error code of a job that has failed with this response."""
+    return CLIENT_ERROR if response.http and response.http["status"] < 500 else SERVER_ERROR
+
+
+def is_response(outcome: Result | Error) -> bool:
+    """Whether the handler has chosen a status, so that the router hasn't retried the call."""
+    return isinstance(outcome, Result) or bool(outcome.status)
 
 
 def with_function_retries(
@@ -83,7 +102,7 @@ def with_function_retries(
 
     The router retries no response, and no job of a function with a rate.
     """
-    if policy is None or not (policy.job_rate or isinstance(outcome, Result)):
+    if policy is None or not (policy.job_rate or is_response(outcome)):
         return job, INITIAL_BACKOFF_S
     if not (policy.idempotent or may_run_twice(job)):
         return job, INITIAL_BACKOFF_S
@@ -122,10 +141,12 @@ def after_call(
         )
     else:
         ended = Transition(State.DONE, failures=job.failures)
-    if isinstance(outcome, Error) or ended.state == State.CANCELLED:
+    if ended.state == State.CANCELLED:
         return ended
+    if isinstance(outcome, Error):
+        return ended._replace(answer_http=json.dumps(outcome.http)) if outcome.status else ended
     return ended._replace(
-        error=ended.error and {**ended.error, "code": SERVER_ERROR},
+        error=ended.error and {**ended.error, "code": response_code(outcome)},
         answer=outcome.body or b"",
         # Functions can set any content type, but databases don't accept all characters.
         answer_type=outcome.content_type if outcome.content_type.isprintable() else BYTES,
@@ -161,9 +182,10 @@ def _after_error(
             "did. If so, record its result with `funker jobs record`. Then run `funker jobs retry`."
         )
         return Transition(State.LOST, failures=failures + 1, error=error)
-    if outcome.status:
-        http = json.dumps(outcome.http)
-        return Transition(State.DEAD, failures=failures + 1, error=error, answer_http=http)
+    if is_final_status(outcome.status):
+        return Transition(State.DEAD, failures=failures + 1, error=error)
+    if outcome.status:  # 408 or 429, which are retried like a failure of the function
+        outcome = outcome.replace(code=FunctionError.code)
     if progress.has_advanced:  # count only consecutive failures without progress
         failures = 0
     if outcome.retry_safe and outcome.code in TRANSIENT_ERRORS:

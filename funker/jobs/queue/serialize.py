@@ -10,9 +10,10 @@ from typing import Any
 
 from funker.jobs.queue.anonymous_keys import original_key
 from funker.jobs.queue.store import FINAL, Job, State, Transition
-from funker.protocol.call_record import SERVER_ERROR
+from funker.protocol.call_record import CLIENT_ERROR, SERVER_ERROR
 from funker.protocol.errors import BadRequest
 from funker.protocol.messages import JSON, Error, Result, media_type
+from funker.protocol.type_parameter import types_of
 from funker.spec.parse.values import rfc3339, utc_datetime
 
 #: Inputs are truncated to this many characters in job lists.
@@ -120,21 +121,22 @@ def _error(ended: Job | Transition) -> dict[str, Any]:
 
 
 def has_response(ended: Job | Transition) -> bool:
-    """Whether a job has ended with a response, which is a failure if its status is 5xx."""
+    """Whether a job has ended with a response, which is a failure from the status 400 on."""
     return ended.state == State.DONE or (
-        ended.state in FINAL and _error(ended).get("code") == SERVER_ERROR
+        ended.state in FINAL and _error(ended).get("code") in (CLIENT_ERROR, SERVER_ERROR)
     )
 
 
 def result(ended: Job | Transition) -> dict[str, Any]:
     """Return a response as `value` (JSON), or `body` (base64) and `content_type`, and a `failure`.
 
-    A `CallerError` also has `failure_http`, its status and headers.
+    A failed response or a `CallerError` also has `failure_http`, its status and headers.
     """
     fields = content(ended.answer or b"", ended.answer_type) if has_response(ended) else {}
     if ended.error:
         fields["failure"] = error = _error(ended)
-        if ended.state == State.DEAD and ended.answer_http and error["code"] == BadRequest.code:
+        is_refused = ended.state == State.DEAD and error["code"] == BadRequest.code
+        if ended.answer_http and (is_refused or has_response(ended)):
             fields["failure_http"] = json.loads(ended.answer_http)
     return fields
 
@@ -162,7 +164,8 @@ def call_label(job: Job) -> str:
 def content(body: bytes, content_type: str) -> dict[str, Any]:
     if media_type(content_type) == JSON:
         try:
-            return {"value": json.loads(body)}
+            types = types_of(content_type)
+            return {"value": json.loads(body)} | ({"types": types} if types else {})
         except ValueError, RecursionError:
             pass
     return {"body": b64encode(body).decode(), "content_type": content_type}

@@ -32,6 +32,7 @@ from collections.abc import Mapping, Sequence
 from datetime import datetime
 from typing import Any
 
+from funker.client import failed_responses
 from funker.jobs.queue import retries, serialize, step_rows
 from funker.jobs.queue.children import child_waits, result_sizes
 from funker.jobs.queue.retries import INITIAL_BACKOFF_S, NO_STEPS, Progress
@@ -145,7 +146,10 @@ def _with_child_outcome(store: Store, step: Step) -> Step:
         "exception_type": error.exception_type,
     }
     if serialize.has_response(child):
-        failure["status"] = str(json.loads(child.answer_http)["status"])
+        http = json.loads(child.answer_http)
+        failure["status"] = str(http["status"])
+        body = (store.get(child.id) or child).answer or b""  # `locked` has left it out
+        failure["response"] = failed_responses.to_text(http, child.answer_type, body)
     elif error.status:
         failure["status"] = str(error.status)
     if child.state == State.LOST or error.exception_type == RESULT_TOO_LARGE:

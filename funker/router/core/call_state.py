@@ -362,6 +362,7 @@ class CallStates:
     def _admit(self, call: OpenCall, now: float) -> None:
         """Queue a new call, or send the caller an error."""
         pool = self._scheduler.admit(call, now)
+        self._renew_deadline(call, now)
         if pool is UNDECIDED:
             call.function = call.message.function
             self._add(call)
@@ -371,6 +372,9 @@ class CallStates:
         else:
             self._add(call)
             self._on_queued(pool, now)
+
+    def _renew_deadline(self, call: OpenCall, now: float) -> None:
+        call.renew_deadline(self._replicas.policy(call.function).timeout_s, now)
 
     def _wait_for_keys(self, call: OpenCall, now: float) -> None:
         """Schedule another check of whether the caller's key permits the call."""
@@ -823,6 +827,8 @@ class CallStates:
 
     def _schedule_retry(self, call: OpenCall, error: Error, now: float) -> bool:
         """Schedule a retry. Return False if the error is final."""
+        if not error.retry_safe:  # the time of the run doesn't count as waiting
+            self._renew_deadline(call, now)
         retry_at = self._scheduler.retry_at(call, error, now)
         if retry_at is None:
             return False
@@ -862,6 +868,7 @@ class CallStates:
             self._scheduler.remove(call)
         enter(call, Phase.RECOVERING)
         call.replica = None
+        self._renew_deadline(call, now)
         self._recovery.begin(call, now)
         self._deadlines.set(call.id, min(call.deadline, now + RECHECK_INTERVAL_S))
 
@@ -1031,6 +1038,8 @@ class CallStates:
     def on_due(self, id: str, now: float) -> None:
         """Handle a call's timer: either its deadline, or the time of its next step."""
         call = self._open[id]
+        if call.phase in (Phase.SENT, Phase.QUERIED, Phase.RUNNING):
+            self._renew_deadline(call, now)
         match call.phase:
             case Phase.RECOVERING if now < call.deadline:
                 self._continue_from(call, self._recovery.recheck(call, now), now)
@@ -1157,8 +1166,13 @@ def _payload_sample(
     return RawPayloadSample(query, body, message.content_type, result)
 
 
+_UNLIMITED_MS = round(MAX_STREAM_DURATION_S * 1000)
+
+
 def _remaining_ms(call: OpenCall, now: float) -> int:
     """Return the milliseconds until the deadline, but at least 1."""
+    if call.has_default_deadline:  # the replica applies its timeout
+        return _UNLIMITED_MS
     return max(1, round((call.deadline - now) * 1000))
 
 

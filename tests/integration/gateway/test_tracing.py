@@ -73,7 +73,7 @@ def test_a_request_and_all_calls_it_causes_share_a_trace(
 ) -> None:
     start_function("import os\ndef handle(): return os.environ['TRACEPARENT']")
     endpoint = f"http://127.0.0.1:{collector.server_port}"
-    gateway = start_gateway(FUNKER_HTTP_TIMEOUT="20s", OTEL_EXPORTER_OTLP_ENDPOINT=endpoint)
+    gateway = start_gateway(OTEL_EXPORTER_OTLP_ENDPOINT=endpoint)
     seen = gateway("/function/add", traceparent=f"00-{TRACE}-{SPAN}-01").body.decode()
     gateway.stop()  # sends the remaining spans
 
@@ -116,7 +116,7 @@ def test_only_server_errors_mark_a_span_as_failed(
     start_function(HANDLER)
     send_catalogue(router, add={"names": ["add"]})
     endpoint = f"http://127.0.0.1:{collector.server_port}"
-    gateway = start_gateway(FUNKER_HTTP_TIMEOUT="20s", OTEL_EXPORTER_OTLP_ENDPOINT=endpoint)
+    gateway = start_gateway(OTEL_EXPORTER_OTLP_ENDPOINT=endpoint)
     statuses = {}
     for path in ("/add", *(f"/add/{name}" for name in ERROR_BY_PATH), "/nobody"):
         with contextlib.suppress(http.client.IncompleteRead):
@@ -148,7 +148,7 @@ def test_a_request_to_a_web_server_has_a_span(
 ) -> None:
     start_web_app()
     endpoint = f"http://127.0.0.1:{collector.server_port}"
-    gateway = start_gateway(FUNKER_HTTP_TIMEOUT="20s", OTEL_EXPORTER_OTLP_ENDPOINT=endpoint)
+    gateway = start_gateway(OTEL_EXPORTER_OTLP_ENDPOINT=endpoint)
     wait_until_proxied(gateway)
     headers = gateway("/function/web/x", traceparent=f"00-{TRACE}-{SPAN}-01").json()["headers"]
     gateway.stop()

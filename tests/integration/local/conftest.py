@@ -23,10 +23,11 @@ from funker.backends.local.backend import Local
 from funker.backends.local.process import remove_tree
 from funker.backends.local.state import StateDirectory
 from funker.backends.models import Deployment
-from funker.client.call_encoding import decode_value, encode_value
+from funker.client.call_encoding import encode_value
 from funker.client.transport.base import invoke
 from funker.images.source.reader import read_source
 from funker.protocol.errors import CallError
+from funker.protocol.values import decode_value
 from funker.spec import FunctionSpec
 from tests.command_line import FUNKER, Finished, Funker
 from tests.processes import processes_with

@@ -255,7 +255,10 @@ def test_a_response_with_an_error_status_is_no_success(machine, funker):
     repeated = funker("call", "add", "status=500", "--repeat", "3", "--json")
     assert (repeated.code, repeated.json["errors"]) == (1, {"server_error": 3})
     refused = funker("call", "add", "status=404")
-    assert (refused.code, refused.stderr) == (0, "warning: add responded with status 404\n")
+    assert (refused.code, refused.stderr) == (
+        1,
+        "error: client_error: add responded with status 404\n",
+    )
     assert funker("run", machine.sources / "add", "--call", '{"status": 500}').code == 1
 
 
@@ -275,8 +278,8 @@ def test_a_smoke_test_fails_for_an_error_status(machine, funker):
     assert "the check `status=500` got status 500" in deployed.stderr
     assert not machine.backend.functions()
     refused = funker("deploy", machine.write(RESPONDS), "--check", "status=404")
-    assert refused.code == 0
-    assert "warning: add: the check `status=404` got status 404" in refused.stderr
+    assert refused.code == 1
+    assert "add: the check `status=404` got status 404" in refused.stderr
 
 
 def test_a_signal_with_a_typo_in_its_name_or_value_says_so(machine, funker):

@@ -11,10 +11,11 @@ from typing import Any
 
 import pytest
 
-from funker.client.call_encoding import decode_value, encode_value
+from funker.client.call_encoding import encode_value
 from funker.client.transport.base import invoke
 from funker.deploy.keys import create_key
 from funker.protocol.status import RouterStatus
+from funker.protocol.values import decode_value
 from funker.spec import Triggers
 from tests.integration.local.conftest import Machine
 from tests.ports import free_port

@@ -96,8 +96,11 @@ def test_a_handler_sees_the_request_and_responds_with_status_and_headers(replica
     assert result.http == {"status": 201, "headers": [["x-made", "1"]]}
 
 
-def test_callers_without_http_get_the_body_of_a_response(replica):
-    assert replica(name="Ada", status=404) == ["POST", "/", "", None, "Ada"]
+def test_callers_without_http_get_the_body_of_a_response_or_its_error(replica):
+    assert replica(name="Ada") == ["POST", "/", "", None, "Ada"]
+    with pytest.raises(funker.CallerError) as caught:
+        replica(name="Ada", status=404)
+    assert (caught.value.status, caught.value.response.body[-1]) == (404, "Ada")
 
 
 @pytest.mark.parametrize(

@@ -29,13 +29,14 @@ from funker.backends.models import (
 )
 from funker.backends.operations.manager import Operations
 from funker.backends.rollout_store import RolloutStore
-from funker.client.call_encoding import decode_value, encode_value
+from funker.client.call_encoding import encode_value
 from funker.client.transport.base import invoke
 from funker.jobs.dashboard.overview import Snapshot
 from funker.names.lookup import resolve_name
 from funker.protocol.key_permissions import DASHBOARD_FUNCTION, JOBS
 from funker.protocol.messages import PROTOCOL, Call, Error, Pong, Result
 from funker.protocol.status import RouterStatus
+from funker.protocol.values import decode_value
 from funker.spec import FunctionSpec
 from funker.spec.access import AccessState
 from funker.spec.adoption.inventory import Inventory

@@ -12,11 +12,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from funker.client import functions
-from funker.client.call_encoding import decode_value, encode_value
+from funker.client.call_encoding import encode_value
 from funker.client.transport import pool
 from funker.client.transport.base import invoke
 from funker.protocol.errors import FunctionError, PayloadTooLarge, ProtocolError
 from funker.protocol.messages import BYTES, JSON, TEXT, Call, Error, Result
+from funker.protocol.values import decode_value
 
 
 class FakeTransport:
@@ -50,9 +51,11 @@ def test_a_call_has_its_limits_in_milliseconds() -> None:
 
 @pytest.mark.parametrize(
     ("options", "deadline_ms"),
-    [({}, 120_000), ({"timeout": 5}, 65_000), ({"timeout": 5, "deadline": 1}, 1000)],
+    [({}, None), ({"timeout": 5}, 65_000), ({"timeout": 5, "deadline": 1}, 1000)],
 )
-def test_every_call_has_a_deadline(options: dict[str, float], deadline_ms: int) -> None:
+def test_a_call_has_a_deadline_only_by_its_options(
+    options: dict[str, float], deadline_ms: int | None
+) -> None:
     transport = FakeTransport()
     invoke(transport, "add", b"", **options)  # type: ignore[arg-type]
     assert transport.calls[0].deadline_ms == deadline_ms

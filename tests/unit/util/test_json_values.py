@@ -12,10 +12,14 @@ import numpy as np
 import pytest
 from pydantic import BaseModel, Field, HttpUrl, SecretStr, TypeAdapter
 
-from funker.util.json_values import dumps
+from funker.protocol.values import split
 from funker_runtime.codec.results import encode
 
 DAY = dt.date(2030, 1, 2)
+
+
+def dumps(value):
+    return split(value)[0]
 
 
 class Level(enum.Enum):
@@ -56,7 +60,10 @@ class Mail(BaseModel):
 )
 def test_a_result_becomes_json_that_restores_it(annotation, value, expected):
     head, body = encode(value)
-    assert (head["content_type"], json.loads(body)) == ("application/json", expected)
+    assert (head["content_type"].partition(";")[0], json.loads(body)) == (
+        "application/json",
+        expected,
+    )
     assert TypeAdapter(annotation).validate_json(body) == value
 
 
@@ -79,7 +86,7 @@ def test_a_secret_stays_hidden():
     assert b"s3cret" not in dumps(Login(password="s3cret"))
 
 
-@pytest.mark.parametrize("value", [object(), Visit, {(1, 2): DAY}, [DAY, 1j]])
+@pytest.mark.parametrize("value", [object(), Visit, {object(): 1}, [DAY, 1j]])
 def test_other_values_are_refused(value):
     with pytest.raises(TypeError):
         dumps(value)

@@ -113,7 +113,7 @@ class RelayClient(BlockingTransport):
 
     def _timeout_s(self, event: Event | Ping) -> float:
         match event:
-            case Submitted(call) if not call.upload or call.firm:
+            case Submitted(call) if call.deadline_ms is not None and (not call.upload or call.firm):
                 return time_budget_s(call) + _OUTCOME_GRACE_S
             case QuerySubmitted(query):
                 return _REPLY_TIMEOUT_S + query.wait_ms / 1000

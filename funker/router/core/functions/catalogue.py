@@ -431,7 +431,7 @@ def _parse_report(function: str, report: dict[str, Any]) -> dict[str, Any]:
     return fields | {
         "names": _parse_names(report["names"]),
         "scaling": scaling,
-        "policy": policy,
+        "policy": policy._replace(timeout_s=fields["timeout_s"]),
         "access_tag": _access_tag(function, fields["http"]),
     }
 

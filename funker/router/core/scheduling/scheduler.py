@@ -272,10 +272,7 @@ class Scheduler:
         hint = "raise the deadline or the number of replicas"
         if pool and pool.starting and not replicas:
             message = f"waited {waited:.3g} s for {call.function} to start; 0 replicas are ready"
-            hint = (
-                "try again in a moment, or wait longer: with a later deadline, or over HTTP with "
-                "FUNKER_HTTP_TIMEOUT of `funker up`"
-            )
+            hint = "try again in a moment, or raise the function's timeout or the call's deadline"
         if is_reserved(call.function):
             message = f"waited {waited:.3g} s for {call.function}, a controller component"
             hint = "`funker ls` shows what is wrong with the controller"

@@ -11,6 +11,8 @@ from enum import Enum
 from typing import NamedTuple
 
 from funker.client.transport.deadlines import time_budget_s
+from funker.protocol.defaults import default_wait_s
+from funker.protocol.key_permissions import is_reserved
 from funker.protocol.messages import Call, Error
 from funker.router.core.state.dispatch_log import NOT_DISPATCHED, Dispatch
 from funker.router.core.state.liveness import (
@@ -154,6 +156,17 @@ class OpenCall:
     def is_background(self) -> bool:
         """Whether the call continues without its caller, as a job does."""
         return self.message.keep_ms > 0
+
+    @property
+    def has_default_deadline(self) -> bool:
+        """Whether the deadline limits only the wait for each attempt, and not the handler."""
+        return self.message.deadline_ms is None and not is_reserved(self.function)
+
+    def renew_deadline(self, timeout_s: float, now: float) -> None:
+        """Let a call with the default deadline wait anew. `timeout_s` is that of its function."""
+        if self.has_default_deadline and not self.cancelled:
+            self.deadline = max(self.deadline, now + default_wait_s(timeout_s))
+            self.hard_deadline = self.deadline + OUTCOME_GRACE_S
 
     @property
     def sheddable_at(self) -> float:

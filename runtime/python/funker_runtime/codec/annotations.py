@@ -5,12 +5,13 @@ from __future__ import annotations
 import io
 import types
 import typing
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
-from funker_runtime.codec.plain_types import PlainType
+from funker_runtime.codec.plain_types import COLLECTIONS, SCALARS, PlainType
 
 _FILE_TYPES = (typing.BinaryIO, typing.IO, typing.IO[bytes], typing.IO[Any])
+_ABSTRACT_TYPES: dict[type, type] = {Sequence: list, Mapping: dict}
 _UNION_TYPES = (typing.Union, types.UnionType)
 
 
@@ -41,21 +42,25 @@ def is_text(annotation: Any) -> bool:
     return _all_match(annotation, lambda member: member is str)
 
 
-def is_text_list(annotation: Any) -> bool:
-    """Return whether an annotation means a collection of `str`, such as `list[str]`."""
-    return _all_match(annotation, lambda member: typing.get_args(member) in ((str,), (str, ...)))
-
-
 def plain_type(annotation: Any) -> PlainType | None:
-    """Return the type if it is `bool`, `int`, `float`, `str`, a list of one, or optional."""
+    """Return the type if it is a standard scalar, a collection or a dict, or an optional one."""
     members = _members(annotation)
     required = [member for member in members if member is not types.NoneType]
-    is_list = len(required) == 1 and typing.get_origin(required[0]) in (list, Sequence)
-    if is_list:
-        required = [member for item in typing.get_args(required[0]) for member in _members(item)]
-    if len(required) != 1 or not any(required[0] is kind for kind in (bool, int, float, str)):
+    if len(required) != 1:
         return None
-    return PlainType(required[0], is_list, is_optional=types.NoneType in members)
+    is_optional = types.NoneType in members
+    origin = typing.get_origin(required[0]) or required[0]
+    if not isinstance(origin, type):
+        return None
+    cls = _ABSTRACT_TYPES.get(origin, origin)
+    arguments = [*map(plain_type, typing.get_args(required[0])), None, None]
+    if cls is dict:
+        return PlainType(dict, arguments[1], arguments[0], is_optional)
+    if cls in COLLECTIONS:
+        is_uniform = cls is not tuple or typing.get_args(required[0])[1:] == (...,)
+        return PlainType(cls, arguments[0] if is_uniform else None, is_optional=is_optional)
+    is_scalar = f"{cls.__module__}.{cls.__name__}" in SCALARS
+    return PlainType(cls, is_optional=is_optional) if is_scalar else None
 
 
 def _evaluated(annotation: Any, names: dict[str, Any]) -> Any:

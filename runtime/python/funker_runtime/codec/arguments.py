@@ -6,7 +6,8 @@ import contextlib
 from collections.abc import Mapping
 from typing import Any
 
-from funker.protocol.messages import BYTES, JSON, media_type
+from funker.protocol.messages import JSON, media_type
+from funker.protocol.values import restored
 from funker_runtime.codec.errors import BadBody, mark_invalid_arguments
 from funker_runtime.codec.json_body import from_json, is_json
 from funker_runtime.codec.parameters import Parameters
@@ -20,6 +21,30 @@ MULTIPART = "multipart/form-data"
 def decode_arguments(call: Mapping[str, Any], body: bytes, parameters: Parameters) -> Any:
     """Return the handler's keyword arguments as a dict, or else its single positional argument.
 
+    The arguments of the body and of the query are merged, and converted by their annotations.
+    Raises `InvalidArguments`, and the errors of `decode_body`.
+    """
+    value = decode_body(call, body, parameters)
+    return parameters.converted(parameters.with_query(value, query_beside(call, body, parameters)))
+
+
+def query_beside(
+    call: Mapping[str, Any], body: bytes, parameters: Parameters
+) -> list[tuple[str, str]]:
+    """Return the fields of the query, unless `decode_body` has used them. Raises `BadBody`."""
+    if not ((http := call.get("http")) and http["query"] and (body or parameters.files)):
+        return []
+    from funker.protocol.arguments import form_fields
+
+    try:
+        return form_fields(http["query"])
+    except ValueError as error:
+        raise BadBody(str(error)) from None
+
+
+def decode_body(call: Mapping[str, Any], body: bytes, parameters: Parameters) -> Any:
+    """Return keyword arguments as a dict, or else a single positional argument.
+
     Keyword arguments come from the fields of a JSON object, of a form, or of the query string of an
     HTTP request without a body. Any other body is one positional argument, decoded to text if the
     parameter is annotated as `str`. So is a form or JSON-based format whose fields don't match the
@@ -28,7 +53,7 @@ def decode_arguments(call: Mapping[str, Any], body: bytes, parameters: Parameter
     Raises `ValueError` if the body doesn't match its content type (`BadBody` for HTTP requests).
     """
     try:
-        return _decode_arguments(call, body, parameters)
+        return _decode_body(call, body, parameters)
     except ValueError as error:
         if call.get("http"):
             raise BadBody(str(error)) from None
@@ -36,7 +61,7 @@ def decode_arguments(call: Mapping[str, Any], body: bytes, parameters: Parameter
         raise
 
 
-def _decode_arguments(call: Mapping[str, Any], body: bytes, parameters: Parameters) -> Any:
+def _decode_body(call: Mapping[str, Any], body: bytes, parameters: Parameters) -> Any:
     body_type = media_type(call["content_type"])
     if parameters.files:
         return _as_file(call, body, body_type, parameters)
@@ -49,11 +74,15 @@ def _decode_arguments(call: Mapping[str, Any], body: bytes, parameters: Paramete
         return {}
     decoded = None
     if body and is_json(body_type):
-        value = from_json(body)
-        if "has_text_arguments" in call and parameters.plain_types and isinstance(value, dict):
+        value = restored(from_json(body), call.get("types", ""))
+        if "has_text_arguments" in call and isinstance(value, dict):
             from funker.protocol.arguments import json_fields
 
-            return parameters.from_texts([*json_fields(body.decode("utf-8-sig"))])
+            return parameters.from_command_line(json_fields(body.decode("utf-8-sig")))
+        if "types" in call and isinstance(value, dict) and {*map(type, value)} - {str}:
+            if not parameters.first:
+                raise ValueError("the names of arguments must be text")
+            return {parameters.first: value}
         if body_type == JSON or not isinstance(value, dict) or parameters.accepts_fields(value):
             return value
     elif body and body_type == FORM:
@@ -66,20 +95,11 @@ def _decode_arguments(call: Mapping[str, Any], body: bytes, parameters: Paramete
         decoded = multipart.read(call, body, parameters)
     if decoded is not None:
         return decoded
-    # A caller that sends bytes without HTTP has chosen that type deliberately.
-    if parameters.takes_text and (http or body_type != BYTES):
+    if parameters.takes_text:
         try:
             return body.decode("utf-8-sig")
         except UnicodeDecodeError:
             raise ValueError("the body isn't UTF-8, but the handler takes text") from None
-    name = parameters.sole_required
-    if (
-        http
-        and body_type in (FORM, "text/plain")
-        and name in parameters.plain_types
-        and not parameters.plain_types[name].is_list
-    ):
-        return parameters.from_texts([(name, body.decode(errors="replace").strip(), body)])[name]
     return body
 
 
@@ -107,7 +127,7 @@ def _as_file(call: Mapping[str, Any], body: bytes, body_type: str, parameters: P
             raise ValueError(f"the form has no field {parameters.file!r}, which the handler takes")
     elif is_json(body_type) and f'"{parameters.file}"'.encode() in body:
         with contextlib.suppress(ValueError):  # a file with a wrong content type is still a file
-            fields = from_json(body)
+            fields = restored(from_json(body), call.get("types", ""))
     if not isinstance(fields, dict) or (parameters.file not in fields and body_type != MULTIPART):
         file = request_stream.open_body(call, body, for_handler=True)
         return file if parameters.file == parameters.first else {parameters.file: file}

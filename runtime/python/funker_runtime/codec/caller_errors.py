@@ -14,7 +14,7 @@ from funker.util import fast_json
 #: error's text and the call's last output.
 MAX_HTTP_BYTES = 8 * 1024
 
-#: Whether the running handler has `@funker.typed(result=True)`.
+#: Whether the running handler has `@funker.typed`.
 accepts_http_exceptions: ContextVar[bool] = ContextVar("funker_http_exceptions", default=False)
 
 
@@ -29,10 +29,10 @@ def as_caller_error(error: BaseException) -> CallerError | None:
     exception: Any = error
     if not isinstance(error, cls) or exception.status_code not in CALLER_STATUSES:
         return None
-    from funker.util import json_values
+    from funker.protocol.values import split
 
     detail = exception.detail
-    message = detail if isinstance(detail, str) else json_values.dumps(detail).decode()
+    message = detail if isinstance(detail, str) else split(detail)[0].decode()
     return CallerError(message, status=exception.status_code, headers=exception.headers or ())
 
 

@@ -80,7 +80,11 @@ def _describe(error: BaseException) -> dict[str, Any]:
 
 
 def _mentions(text: str, function: str) -> bool:
-    return not function or f"'{function}'" in text or text.startswith(f"{function}: ")
+    return (
+        not function
+        or f"'{function}'" in text
+        or text.startswith((f"{function}: ", f"{function} responded "))
+    )
 
 
 def _with_hint(message: str) -> str:

@@ -2,26 +2,19 @@
 
 from __future__ import annotations
 
-from typing import Any, TypeVar
+from typing import Any
 
 from funker.protocol.errors import BadRequest, CallError
+from funker.util.permanence import PERMANENT_MARK
+from funker.util.permanence import permanent as permanent
 
-E = TypeVar("E", bound=Exception)
-#: The attribute that marks an exception as permanent, so that the call isn't retried.
-_MARK = "_funker_permanent"
 #: The attribute that marks an exception as the caller's fault.
 _ARGUMENTS_MARK = "_funker_invalid_arguments"
 
 
-def permanent(error: E) -> E:
-    """Mark an error as non-retryable, such as one for a result that can't be encoded."""
-    error.__dict__[_MARK] = True
-    return error
-
-
 def is_permanent(error: BaseException) -> bool:
     """Return whether an error is non-retryable, including one from a call that the handler made."""
-    return error.permanent if isinstance(error, CallError) else hasattr(error, _MARK)
+    return error.permanent if isinstance(error, CallError) else hasattr(error, PERMANENT_MARK)
 
 
 def mark_invalid_arguments(error: BaseException) -> None:

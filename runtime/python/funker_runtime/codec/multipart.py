@@ -7,9 +7,9 @@ from collections.abc import Iterator, Mapping
 from email.parser import HeaderParser
 from typing import Any
 
-from funker.protocol.arguments import group_by_name, value
+from funker.protocol import values
+from funker.protocol.arguments import group_by_name, json_or_text
 from funker.protocol.messages import BYTES
-from funker.util import fast_json
 from funker_runtime.codec.parameters import Parameters
 
 #: Stands for a file input in which the user selected no file.
@@ -40,7 +40,9 @@ def as_file(value: Any) -> io.BytesIO | None:
         return None
     if isinstance(value, File):
         return OpenFile(value)
-    return io.BytesIO(value.encode() if isinstance(value, str) else fast_json.dumps(value))
+    if isinstance(value, bytes | bytearray):
+        return io.BytesIO(value)
+    return io.BytesIO(value.encode() if isinstance(value, str) else values.split(value)[0])
 
 
 def read(call: Mapping[str, Any], body: bytes, parameters: Parameters) -> dict[str, Any] | None:
@@ -60,7 +62,7 @@ def read(call: Mapping[str, Any], body: bytes, parameters: Parameters) -> dict[s
         return parameters.from_fields(fields)
     # The form of a tool call, in which the gateway has encoded all other arguments as JSON.
     return group_by_name(
-        (name, data if isinstance(data, File) else value(data, parameters.max_safe_integer))
+        (name, data if isinstance(data, File) else json_or_text(data, parameters.max_safe_integer))
         for name, data in fields
     )
 

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from collections.abc import Collection, Iterable, Mapping
+from typing import Any
 
-if TYPE_CHECKING:
-    from funker_runtime.codec.plain_types import PlainType
+from funker_runtime.codec.plain_types import COLLECTIONS, PlainType
 
 #: `CO_VARARGS`: the function takes `*args`.
 VARARGS = 0x04
@@ -36,10 +35,9 @@ class Parameters:
     first = ""
     #: Whether the first parameter is annotated as text.
     takes_text = False
-    #: The parameters that are annotated as `str`, and as collections of `str`.
+    #: The parameters that are annotated as `str`.
     texts: Collection[str] = ()
-    text_lists: Collection[str] = ()
-    #: The types to which text is converted, by parameter.
+    #: The types to which arguments are converted, by parameter.
     plain_types: Mapping[str, PlainType] = {}
     #: Whether the handler has a decorator, which may take arguments of its own.
     is_decorated = False
@@ -54,11 +52,10 @@ class Parameters:
         if (code := getattr(function, "__code__", None)) is None:
             return
         names = code.co_varnames[: code.co_argcount + code.co_kwonlyargcount]
-        defaults = len(function.__defaults__ or ())
-        optional = {injected, *names[code.co_argcount - defaults : code.co_argcount]}
-        optional |= {*(function.__kwdefaults__ or ())}
+        last_first = reversed(names[: code.co_argcount]), reversed(function.__defaults__ or ())
+        defaults = dict(zip(*last_first, strict=False)) | (function.__kwdefaults__ or {})
         self.names = body_names = tuple(name for name in names[is_bound:] if name != injected)
-        self.required = [name for name in body_names if name not in optional]
+        self.required = [name for name in body_names if name not in defaults]
         self.takes_kwargs = bool(code.co_flags & VARKEYWORDS)
         positional = [name for name in names[is_bound : code.co_argcount] if name != injected]
         self.first = positional[0] if positional else ""
@@ -70,11 +67,8 @@ class Parameters:
             types = annotations.parameter_types(function)
             self.takes_text = annotations.is_text(types.get(self.first))
             self.texts = {name for name in body_names if annotations.is_text(types.get(name))}
-            self.text_lists = {
-                name for name in body_names if annotations.is_text_list(types.get(name))
-            }
             self.plain_types = {
-                name: plain
+                name: plain._replace(is_optional=True) if defaults.get(name, 0) is None else plain
                 for name in body_names
                 if (plain := annotations.plain_type(types.get(name)))
             }
@@ -98,35 +92,72 @@ class Parameters:
             return self.sole_required in fields
         return self.takes_kwargs or any(name in fields for name in self.names)
 
+    def converted(self, value: Any) -> Any:
+        """Convert keyword arguments, or the only argument. Raises `InvalidArguments`."""
+        if not isinstance(value, dict):
+            plain = self.plain_types.get(self.first)
+            return value if plain is None else plain.convert(self.first, value)
+        for name, plain in self.plain_types.items():
+            if name in value:
+                value[name] = plain.convert(name, value[name])
+        return value
+
     def from_fields(self, fields: Iterable[tuple[str, Any]]) -> dict[str, Any]:
-        """Return the arguments in a form. Each field's value is text, or an uploaded file."""
+        """Return a form's arguments, ready to be `converted`. A field is text, or a file."""
+        grouped: dict[str, list[Any]] = {}
+        for name, text in fields:
+            grouped.setdefault(name, []).append(text)
+        arguments = {}
+        for name, texts in grouped.items():
+            plain = self.plain_types.get(name)
+            # A browser sends an empty text for each input that the user has left blank.
+            is_blank = texts == [""] and name not in (self.required or ())
+            if not is_blank or plain is None or (plain.items or plain).cls in (str, bytes, bool):
+                arguments[name] = self._from_texts(texts, plain)
+        return arguments
+
+    def _from_texts(self, texts: list[Any], plain: PlainType | None) -> Any:
         from funker.protocol.arguments import value
 
-        def parse(name: str, text: Any) -> Any:
-            if name in self.texts or not isinstance(text, str):
+        def parse(text: Any, expected: PlainType | None) -> Any:
+            if not isinstance(text, str):
                 return text
-            parsed = value(text, self.max_safe_integer)
-            return text if name in self.text_lists and not isinstance(parsed, list) else parsed
+            if expected is None or expected.cls is dict or expected.cls in COLLECTIONS:
+                return value(text, self.max_safe_integer)
+            is_null = text == "null" and expected.is_optional and expected.cls is not str
+            return None if is_null else text
 
-        return self.from_texts([(name, text, parse(name, text)) for name, text in fields])
+        if plain is None:
+            return [parse(text, None) for text in texts] if texts[1:] else parse(texts[0], None)
+        last = parse(texts[-1], plain)
+        is_whole = len(texts) == 1 and (
+            isinstance(last, list) or (last is None and plain.is_optional)
+        )
+        if plain.cls not in COLLECTIONS or is_whole:
+            return last
+        return [parse(text, plain.items) for text in texts]
 
-    def from_texts(self, fields: Sequence[tuple[str, Any, Any]]) -> dict[str, Any]:
-        """Convert fields, each a name, its text and its parsed value, by the annotations.
-
-        All text that becomes an argument passes through here. Raises `InvalidArguments`.
-        """
-        from funker.protocol.arguments import group_by_name
-
-        arguments = group_by_name((name, parsed) for name, _, parsed in fields)
-        for name, plain in self.plain_types.items():
-            given = [(text, parsed) for field, text, parsed in fields if field == name]
-            if given and all(isinstance(text, str) for text, _ in given):  # not an uploaded file
-                arguments[name] = plain.convert(name, given, arguments[name])
+    def from_command_line(self, fields: Iterable[tuple[str, str, Any]]) -> dict[str, Any]:
+        """Like `from_fields`, for fields that each have a name, a text and its value as JSON."""
+        arguments = {}
+        for name, text, parsed in fields:
+            plain = self.plain_types.get(name)
+            is_null = parsed is None and (plain is None or plain.is_optional)
+            is_parsed = is_null or (plain is None and isinstance(parsed, str))
+            arguments[name] = parsed if is_parsed else self._from_texts([text], plain)
         return arguments
 
     def from_query(self, fields: Iterable[tuple[str, str]]) -> dict[str, Any]:
         """Return the arguments in a query, without the fields that the handler can't take."""
         return self.from_fields(field for field in fields if self._may_take(field[0]))
+
+    def with_query(self, value: Any, query: list[tuple[str, str]]) -> Any:
+        """Return a body's arguments, with those that only the query has."""
+        takes_any = self.required is None or self.takes_kwargs
+        added = self.from_fields(field for field in query if takes_any or field[0] in self.names)
+        if isinstance(value, dict):
+            return added | value
+        return added | {self.first: value} if added and self.first else value
 
     def _may_take(self, name: str) -> bool:
         if self.required is None or self.takes_kwargs or name in self.names:

@@ -1,9 +1,8 @@
-"""Converts text to `bool`, `int`, `float`, `str` and their lists, by FastAPI's rules. Pure."""
+"""Converts arguments to the standard types of their annotations, by pydantic's rules. Pure."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 from funker_runtime.codec.errors import InvalidArguments
@@ -12,49 +11,103 @@ _BOOLEANS = {
     **dict.fromkeys(("1", "on", "t", "true", "y", "yes"), True),
     **dict.fromkeys(("0", "off", "f", "false", "n", "no"), False),
 }
+#: The scalar types by their full name, each with what an error says that an argument must be.
+SCALARS = {
+    "builtins.bool": "true or false (or 1, 0, yes, no, on, off)",
+    "builtins.int": "an integer",
+    "builtins.float": "a number",
+    "builtins.str": "text",
+    "builtins.bytes": "bytes, text or a data URL",
+    "decimal.Decimal": "a decimal number",
+    "uuid.UUID": "a UUID",
+    "datetime.date": "a date, such as 2030-12-31",
+    "datetime.datetime": "a time, such as 2030-12-31T09:30:00Z",
+    "datetime.time": "a time of day, such as 09:30",
+    "datetime.timedelta": "a duration, such as P1DT30M",
+}
+COLLECTIONS = (list, tuple, set, frozenset)
 
 
 class PlainType(NamedTuple):
-    scalar: type
-    is_list: bool = False
+    """One of `SCALARS` or `COLLECTIONS`, or `dict`."""
+
+    cls: type
+    #: The types of a collection's items, or of a dict's keys and values. None accepts anything.
+    items: PlainType | None = None
+    keys: PlainType | None = None
     is_optional: bool = False
 
-    def convert(self, name: str, fields: Sequence[tuple[str, Any]], fallback: Any) -> Any:
-        """Return the argument for the fields with this name, or `fallback` if they don't fit.
-
-        Each field has its text, and its value as JSON or else the text again.
-        Raises `InvalidArguments` for `bool` instead, because any text would count as true.
-        """
-        text, value = fields[-1]
-        if value is None and self.is_optional:
-            return None
-        try:
-            if not self.is_list:
-                return self._item(text, value)
-            if len(fields) == 1 and isinstance(value, list):
-                if self.scalar is not bool:
-                    return value
-                fields = [(str(item), item) for item in value]
-            return [self._item(*field) for field in fields]
-        except ValueError:
-            if self.scalar is not bool:
-                return fallback
-        raise InvalidArguments(
-            f"invalid arguments: {name} must be true or false (or 1, 0, yes, no, on, off)"
-        )
-
-    def _item(self, text: str, value: Any) -> Any:
-        """Raises `ValueError` if the field doesn't fit."""
-        given = type(value)
-        if given is self.scalar or (given is int and self.scalar is float):
+    def convert(self, name: str, value: Any) -> Any:
+        """Return the argument `name`. Raises `InvalidArguments`, which quotes no value."""
+        cls = self.cls
+        if (type(value) is cls and not (self.items or self.keys)) or (
+            value is None and self.is_optional
+        ):
             return value
-        if self.scalar is str:
-            return text
-        if self.scalar is bool:
-            if text.lower() not in _BOOLEANS:
-                raise ValueError
-            return _BOOLEANS[text.lower()]
-        text = text.strip()
-        if not text.isascii():  # Python would accept the digits of all scripts
+        try:
+            if cls is dict and isinstance(value, dict):
+                return self._dict(name, value)
+            if cls in COLLECTIONS and isinstance(value, COLLECTIONS):
+                return cls(_converted(self.items, f"each item of {name}", item) for item in value)
+            if cls is not dict and cls not in COLLECTIONS:
+                return _scalar(cls, value)
+        except (ValueError, TypeError, OverflowError):
+            pass
+        default = "an object with distinct keys" if cls is dict else "a list"
+        expected = SCALARS.get(f"{cls.__module__}.{cls.__name__}", default)
+        raise InvalidArguments(f"invalid arguments: {name} must be {expected}")
+
+    def _dict(self, name: str, value: dict[Any, Any]) -> dict[Any, Any]:
+        keys = (_converted(self.keys, f"each key of {name}", key) for key in value)
+        items = (_converted(self.items, f"each value of {name}", item) for item in value.values())
+        if len(converted := dict(zip(keys, items, strict=True))) < len(value):
             raise ValueError
-        return float(text) if self.scalar is float else int(re.sub(r"\.0+$", "", text))
+        return converted
+
+
+def _converted(plain: PlainType | None, name: str, value: Any) -> Any:
+    return value if plain is None else plain.convert(name, value)
+
+
+def _scalar(cls: type, value: Any) -> Any:
+    """Convert a value by way of its text, so that every source has the same rules."""
+    if cls is bytes and isinstance(value, bytes | bytearray):
+        return value if isinstance(value, bytes) else bytes(value)  # a file keeps its name
+    text = _text(value)
+    if cls is str and not isinstance(value, bool | float):  # JSON has lost a float's spelling
+        return text
+    if cls is bytes and isinstance(value, str):
+        from funker_runtime.codec.data_urls import decode_data_url
+
+        data = decode_data_url(text)
+        return data.encode() if isinstance(data, str) else data
+    text = text.strip()
+    if cls in (str, bytes) or not text.isascii():  # Python would accept the digits of all scripts
+        raise ValueError
+    if cls is bool:
+        if text.lower() not in _BOOLEANS:
+            raise ValueError
+        return _BOOLEANS[text.lower()]
+    if cls is int:
+        is_whole = isinstance(value, float) and value.is_integer()
+        return int(value) if is_whole else int(re.sub(r"\.0+$", "", text))
+    if cls is float:
+        return float(text)
+    from funker.util import standard_types
+
+    converted = standard_types.from_text(cls.__name__.lower(), text)
+    if cls.__name__ == "Decimal" and not converted.is_finite():
+        raise ValueError
+    return converted
+
+
+def _text(value: Any) -> str:
+    if isinstance(value, bytes | bytearray):
+        return value.decode("utf-8-sig")
+    if isinstance(value, str | int | float):
+        return str(value)
+    from funker.util import standard_types
+
+    if (tagged := standard_types.to_text(value)) is None:
+        raise ValueError
+    return tagged[1]

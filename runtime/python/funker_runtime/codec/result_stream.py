@@ -13,9 +13,12 @@ import socket
 from collections.abc import AsyncIterator, Iterator, Mapping
 from typing import Any
 
+from funker.protocol import values
 from funker.protocol.framing import framed
 from funker.protocol.messages import BYTES, JSON, TEXT, media_type
-from funker.util import fast_json, json_values
+from funker.protocol.type_parameter import with_types
+from funker.util import fast_json
+from funker.util.json_values import CallSplitter
 from funker_runtime.codec.errors import TooLarge, permanent
 from funker_runtime.codec.json_body import is_json
 from funker_runtime.codec.results import BYTES_LIKE, EncodedResult, check
@@ -120,14 +123,17 @@ class ResultWriter:
 class _ChunkEncoder:
     """Encodes the values that a handler yields. The first one determines the content type."""
 
-    def __init__(self, call: Mapping[str, Any], head: dict[str, Any], values: Any) -> None:
+    def __init__(self, call: Mapping[str, Any], head: dict[str, Any], chunks: Any) -> None:
         self._head = head
-        if call.get("stream") and "http" in call and getattr(values, "length", None) is not None:
+        if call.get("stream") and "http" in call and getattr(chunks, "length", None) is not None:
             http = head.get("http", {"status": 200, "headers": []})
-            headers = [*http["headers"], ("content-length", str(values.length))]
+            headers = [*http["headers"], ("content-length", str(chunks.length))]
             head["http"] = {**http, "headers": headers}
         self._kind = ""
         self._is_json_lines = False
+        self._sends_item_types = bool(call.get("typed_items"))
+        # Collects the types of a buffered array, whose items all count, also the plain ones.
+        self._splitter = None if call.get("stream") else CallSplitter()
         self.writer = ResultWriter(call, head)
 
     def encode(self, value: object) -> bytes:
@@ -153,8 +159,7 @@ class _ChunkEncoder:
                     if not is_json(declared_type):
                         raise TypeError(f"chunks of type {declared_type} must be str or bytes")
         if self._kind == JSON:
-            encoded = json_values.dumps(value)
-            return encoded + b"\n" if self._is_json_lines else encoded
+            return self._encode_item(value)
         if kind != self._kind:
             raise TypeError(
                 f"the result began with {self._kind.partition(';')[0]}, but continues with "
@@ -162,9 +167,22 @@ class _ChunkEncoder:
             )
         return value.encode() if isinstance(value, str) else bytes(value)  # type: ignore[call-overload]
 
-    def end_empty(self) -> None:
+    def _encode_item(self, value: object) -> bytes:
+        if self._splitter is not None and not self._is_json_lines:
+            return fast_json.dumps(self._splitter.split(value, depth=1))
+        plain = values.plain_json(value)
+        item, types = values.split(value) if plain is None else (plain, "")
+        if self._is_json_lines:
+            return item + b"\n"
+        has_types = types and self._sends_item_types
+        return item + values.ITEM_TYPES_SEPARATOR + types.encode() if has_types else item
+
+    def complete_head(self) -> None:
         if not self._kind and is_json(media_type(self._head.setdefault("content_type", JSON))):
             self._head["items"] = True
+        if self._splitter is not None:
+            types = values.packed(self._splitter.types)
+            self._head["content_type"] = with_types(self._head["content_type"], types)
 
 
 def stream(chunks: Iterator[Any], head: dict[str, Any], call: Mapping[str, Any]) -> EncodedResult:
@@ -182,7 +200,7 @@ def stream(chunks: Iterator[Any], head: dict[str, Any], call: Mapping[str, Any])
     except Exception:
         writer.end()  # the caller still gets the chunks sent so far
         raise
-    encoder.end_empty()
+    encoder.complete_head()
     return writer.end()
 
 
@@ -199,7 +217,7 @@ async def stream_async(
     except Exception:
         await writer.end_async()
         raise
-    encoder.end_empty()
+    encoder.complete_head()
     return await writer.end_async()
 
 

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import codecs
 import contextlib
-import sys
 from collections.abc import Mapping
 from typing import Any
 
+from funker.protocol import values
 from funker.protocol.messages import BYTES, JSON, TEXT, is_http_response
+from funker.protocol.response import Response
+from funker.protocol.type_parameter import with_types, without_types
 from funker.util import fast_json
 from funker_runtime.codec.errors import permanent
 
@@ -16,6 +18,8 @@ from funker_runtime.codec.errors import permanent
 MAX_HTTP_HEAD_BYTES = 32 * 1024
 #: Maximum length of a content type.
 MAX_CONTENT_TYPE_CHARS = 1000
+#: The same, with its parameter for types.
+MAX_TYPED_CONTENT_TYPE_CHARS = 1024 + values.MAX_TYPES_CHARS
 
 BYTES_LIKE = (bytes, bytearray, memoryview)
 
@@ -33,25 +37,21 @@ def encode(result: object) -> tuple[dict[str, Any], Any]:
     try:
         if isinstance(result, str):
             return {"content_type": TEXT}, result.encode()
-        return {"content_type": JSON}, fast_json.dumps(result)
-    except (TypeError, ValueError, RecursionError) as error:
-        # Checked last, to keep other results fast. A `Response` exists only if its module is
-        # loaded.
-        http = sys.modules.get("funker_runtime.sdk.http")
-        if http is not None and isinstance(result, http.Response):
-            return result.encoded()  # type: ignore[no-any-return]
-        from funker_runtime.codec import iterators
+    except UnicodeError as error:
+        raise _unsendable(error) from None
+    if (body := values.plain_json(result)) is not None:
+        return {"content_type": JSON}, body
+    if isinstance(result, Response):
+        return result.encoded(encode)
+    from funker_runtime.codec import iterators
 
-        if (chunks := iterators.as_chunks(result)) is not None:
-            return {}, chunks
-        if isinstance(result, str):
-            raise _unsendable(error) from None
-    from funker.util.json_values import to_json_value
-
+    if (chunks := iterators.as_chunks(result)) is not None:
+        return {}, chunks
     try:
-        return {"content_type": JSON}, fast_json.dumps(to_json_value(result))
+        body, types = values.split(result)
     except (TypeError, ValueError, RecursionError) as error:
         raise _unsendable(error) from None
+    return {"content_type": with_types(JSON, types)}, body
 
 
 def _unsendable(cause: Exception) -> TypeError:
@@ -96,6 +96,6 @@ def _http_problem(http: Any, content_type: str) -> str:
         return f"the response's status {http['status']} isn't between 200 and 599"
     if (size := len(fast_json.dumps(http))) > MAX_HTTP_HEAD_BYTES:
         return f"the response's headers have {size} bytes, the limit is {MAX_HTTP_HEAD_BYTES}"
-    if len(content_type) > MAX_CONTENT_TYPE_CHARS:
+    if len(without_types(content_type)) > MAX_CONTENT_TYPE_CHARS:
         return f"the response's content type has more than {MAX_CONTENT_TYPE_CHARS} characters"
     return ""

@@ -116,9 +116,10 @@ class JavaScript(SubprocessHandler):
     def call_message(self, call: Mapping[str, Any], body: bytes) -> dict[str, Any]:
         argument_spec: dict[str, Any] = {"json": True}
         body_type = media_type(call["content_type"])
-        if not (body and is_json(body_type)):
+        has_query = call.get("http") and call["http"]["query"]
+        if not (body and is_json(body_type)) or has_query or "has_text_arguments" in call:
             try:
-                value = decode_arguments(call, body, _JAVASCRIPT_PARAMETERS)
+                value = decode_arguments({**call, "types": ""}, body, _JAVASCRIPT_PARAMETERS)
                 argument_spec = {"json": None, "files": []}
                 if body_type == MULTIPART and isinstance(value, dict):
                     argument_spec = {"files": _extract_files(value), "form": "multipart"}

@@ -11,7 +11,7 @@ from typing import Any
 
 from funker.protocol.messages import BYTES, JSON
 from funker.util import fast_json
-from funker_runtime.codec.results import EncodedResult
+from funker_runtime.codec.results import EncodedResult, encode
 from funker_runtime.handlers.loader import HandlerError
 from funker_runtime.sdk.aws_lambda.adapter import Adapter, NoRoute, context_fields
 from funker_runtime.sdk.http import is_from_gateway
@@ -51,7 +51,7 @@ class JavaScriptLambda:
             return result
         if not self._adapter.is_proxied(call):
             return {"content_type": JSON}, result[1]
-        return self._adapter.response(call, fast_json.loads(result[1])).encoded()
+        return self._adapter.response(call, fast_json.loads(result[1])).encoded(encode)
 
     def not_found(self) -> EncodedResult:
-        return NoRoute.response.encoded()
+        return NoRoute.response.encoded(encode)

@@ -294,7 +294,7 @@ def _as_json(call: Mapping[str, Any], body: bytes) -> tuple[Mapping[str, Any], b
     from funker_runtime.codec.arguments import decode_arguments
     from funker_runtime.codec.parameters import Parameters
 
-    value = decode_arguments(call, body, Parameters(None))
+    value = decode_arguments({**call, "types": ""}, body, Parameters(None))
     if isinstance(value, bytes | str):
         return call, body
     return {**call, "content_type": JSON}, json.dumps(value, default=_file).encode()

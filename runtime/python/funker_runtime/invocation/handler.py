@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from funker.client import call_context
 from funker.protocol.messages import JSON, PAUSE, TEXT_ARGUMENTS
+from funker.protocol.type_parameter import types_of, without_types
 from funker_runtime.codec.arguments import decode_arguments, is_multipart
 from funker_runtime.codec.errors import mark_invalid_arguments
 from funker_runtime.codec.json_body import from_json
@@ -110,8 +111,6 @@ class FileHandler(CallableHandler):
 Handler = Callable[..., Any] | RawHandler
 #: `CO_COROUTINE | CO_ASYNC_GENERATOR`, spelled out because `inspect` is slow to import.
 _ASYNC_FLAGS = 0x80 | 0x200
-#: Handlers and programs see `TEXT_ARGUMENTS` as plain JSON.
-_AS_JSON = {"content_type": JSON, "has_text_arguments": True}
 
 
 class Paused(BaseException):
@@ -125,8 +124,8 @@ def invoke(handler: Handler, call: Mapping[str, Any], body: bytes) -> EncodedRes
     the handler's exceptions, `ValueError` if the body doesn't match its content type, and
     `TypeError` if the result can't be encoded.
     """
-    if call["content_type"] == TEXT_ARGUMENTS:
-        call = {**call, **_AS_JSON}
+    if call["content_type"] != JSON:
+        call = _without_parameters(call)
     if "source" in call and not _reads_stream(handler, call):
         from funker_runtime.codec import request_stream
 
@@ -149,8 +148,8 @@ def invoke(handler: Handler, call: Mapping[str, Any], body: bytes) -> EncodedRes
 
 async def invoke_async(handler: Handler, call: Mapping[str, Any], body: bytes) -> EncodedResult:
     """Like `invoke`, for a handler that `is_async`."""
-    if call["content_type"] == TEXT_ARGUMENTS:
-        call = {**call, **_AS_JSON}
+    if call["content_type"] != JSON:
+        call = _without_parameters(call)
     if "source" in call and not _reads_stream(handler, call):
         import asyncio
 
@@ -169,6 +168,15 @@ async def invoke_async(handler: Handler, call: Mapping[str, Any], body: bytes) -
             raise
         return paused
     return _end_job(job) or result
+
+
+def _without_parameters(call: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Move Funker's parameters out of the content type, which handlers and programs see."""
+    if (content_type := call["content_type"]) == TEXT_ARGUMENTS:
+        return {**call, "content_type": JSON, "has_text_arguments": True}
+    if types := types_of(content_type):
+        return {**call, "content_type": without_types(content_type), "types": types}
+    return call
 
 
 def _mark_rejected_arguments(error: BaseException, handler: Handler) -> None:
@@ -222,16 +230,20 @@ def is_async(handler: Handler) -> bool:
 
 
 def _call_function(handler: Callable[..., Any], call: Mapping[str, Any], body: bytes) -> Any:
+    parameters = parameters_of(handler)
     # Fast path for most calls. In a fresh fork, touching anything else costs page faults.
-    if body and call["content_type"] == JSON and "has_text_arguments" not in call:
+    is_plain = call["content_type"] == JSON and not (
+        "has_text_arguments" in call or "types" in call
+    )
+    if body and is_plain and not (call.get("http") and call["http"]["query"]):
         try:
             value = from_json(body)
         except ValueError:
-            value = decode_arguments(
-                call, body, parameters_of(handler)
-            )  # raises the appropriate error
+            value = decode_arguments(call, body, parameters)  # raises the appropriate error
+        if parameters.plain_types:
+            value = parameters.converted(value)
     else:
-        value = decode_arguments(call, body, parameters_of(handler))
+        value = decode_arguments(call, body, parameters)
     return handler(**value) if isinstance(value, dict) else handler(value)
 
 

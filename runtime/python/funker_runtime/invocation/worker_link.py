@@ -112,6 +112,7 @@ def call_header(call: Call) -> dict[str, Any]:
         header["http"] = call.http
     if call.stream:
         header["stream"] = True
+        header["typed_items"] = call.typed_items
     if call.upload:
         header["upload"] = True
     if call.visit:

@@ -23,10 +23,6 @@ WARM_UP_ROUNDS = 3
 WORKER_ERROR_CODES = ("payload_too_large", "bad_request")
 #: Upper bound on plausible usage values: over ten years in microseconds, or a petabyte.
 _MAX_USAGE_VALUE = 10**15
-_MAX_WARNINGS = 100
-
-#: The handlers and subscribers that have had their warning. A warning begins with that name.
-_warned_handlers: set[str] = set()
 
 
 def event_from(
@@ -41,12 +37,11 @@ def event_from(
         raise ValueError(f"invalid message from a worker: {message!r:.200}")
     process = _valid_usage(message.get("process"))
     if type(head := message.get("answer")) is dict:
-        if type(content_type := head.get("content_type")) is str and len(content_type) < 1024:
+        content_type = head.get("content_type")
+        if type(content_type) is str and len(content_type) < results.MAX_TYPED_CONTENT_TYPE_CHARS:
             results.check(head)
             if body is None:  # no descriptor was available to receive the body
                 raise ValueError("a worker's result was lost: this process has too many open files")
-            if "warning" in head:
-                _warn_once(str(head["warning"]), log)
             items = head.get("items") is True
             return Returned(content_type, body, slot, 0, head.get("http"), items, process)
     elif type(head := message.get("begun")) is dict:
@@ -91,14 +86,6 @@ def _with_relative_paths(traceback: str) -> str:
     except OSError:  # the copy was deleted
         return traceback
     return traceback.replace(f"file://{directory}", "./").replace(directory, "./")
-
-
-def _warn_once(warning: str, log: Callable[[str], None]) -> None:
-    """Log a warning about a handler, which each of its short-lived workers would repeat."""
-    handler_name = warning.partition(" ")[0]
-    if handler_name not in _warned_handlers and len(_warned_handlers) < _MAX_WARNINGS:
-        _warned_handlers.add(handler_name)
-        log(f"funker: {warning}")
 
 
 def _valid_usage(process: Any) -> dict[str, int]:

@@ -6,6 +6,7 @@ import path from 'node:path'
 import {pathToFileURL} from 'node:url'
 
 import {HandlerError, ResultError, SOURCE_LOCATION, ValueError} from './errors.mjs'
+import {sendable} from './values.mjs'
 
 const JSON_TYPE = 'application/json'
 const TEXT_TYPE = 'text/plain; charset=utf-8'
@@ -263,7 +264,7 @@ function encode(result, {allowNaN = false} = {}) {
   let text
   try {
     // `undefined` becomes null, like a missing return value in other languages.
-    text = JSON.stringify(result ?? null, allowNaN ? undefined : finite)
+    text = JSON.stringify(result ?? null, allowNaN ? undefined : sendable)
   } catch (error) {
     throw new ResultError(`the result can't be sent (${error.message}): ${RETURN_HINT}`)
   }
@@ -272,9 +273,3 @@ function encode(result, {allowNaN = false} = {}) {
 }
 
 const RETURN_HINT = 'return JSON values, a string, a Buffer or a Response'
-
-/** `JSON.stringify` would silently turn NaN and Infinity into null. */
-function finite(_, value) {
-  if (typeof value === 'number' && !Number.isFinite(value)) throw new TypeError(`${value} is not valid JSON`)
-  return value
-}

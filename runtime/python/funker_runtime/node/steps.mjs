@@ -12,6 +12,7 @@ import {runHandler} from './job_handler.mjs'
 import {sendRequest} from './job_service.mjs'
 import {Run} from './run.mjs'
 import {MARGIN_MS} from './step_timeouts.mjs'
+import {restorable, sendable} from './values.mjs'
 
 /** Minimum interval between progress updates. */
 const PROGRESS_INTERVAL_MS = 200
@@ -21,6 +22,8 @@ const BATCH_SIZE = 100
 const DIGEST_LENGTH = 16
 /** The size of the inputs in one request of `startChildren`, in characters. A larger input is sent alone. */
 const MAX_BATCH_LENGTH = 256 * 1024
+/** The statuses of a `CallerError` for which a step uses its retries. */
+const RETRIED_STATUSES = [408, 429]
 /** The name of the step that is running in this context. */
 const currentStep = new AsyncLocalStorage()
 const JOB_ID = /^[0-9a-f]{32}$/
@@ -38,24 +41,14 @@ const awaitableLater = (operation) => (...parameters) => {
   return promise
 }
 
-/** Describes how JSON changes a value, given what its `toJSON` has returned. Returns undefined if it doesn't. */
-function changeOf(original, converted) {
-  const type = typeof original
-  if (type === 'undefined' || type === 'function' || type === 'symbol') return `each ${type} value is dropped, or becomes null`
-  if (type === 'number' && !Number.isFinite(original)) return `${original} becomes null`
-  if (type !== 'object' || original === null) return undefined
-  const isPlain = [Object.prototype, Array.prototype, null].includes(Object.getPrototypeOf(original))
-  if (isPlain && original === converted) return undefined
-  const name = original.constructor?.name || 'object'
-  if (typeof converted !== 'object' || converted === null) return `each ${name} becomes ${converted === null ? 'null' : `a ${typeof converted}`}`
-  return `each ${name} becomes ${Object.keys(converted).length ? 'a plain object' : '{}'}`
-}
-
-/** Returns a replacer for JSON.stringify that reports the changes to a step's result. */
-const reportChanges = (name, warnOnce) => function replacer(key, converted) {
-  const change = changeOf(this[key], converted)
-  if (change) warnOnce(change, `the result of the step '${name}' is stored as JSON, so ${change}, also in the first run. Return JSON values`)
-  return converted
+/** Returns the input of a child job. Throws if JSON would change it. */
+function checked(value) {
+  try {
+    JSON.stringify(value, sendable)
+  } catch (error) {
+    throw permanentError('TypeError', `the input of the child job can't be sent (${error.message})`)
+  }
+  return value
 }
 
 /** Splits the requests of `startChildren`, so that each part fits into a request. */
@@ -75,7 +68,7 @@ function splitBySize(jobs) {
 }
 
 /** Runs a step's function, and returns its `value` or its `failure`. */
-async function outcomeOf(name, work, {scope, timeoutS, noRetry = [], warnOnce}) {
+async function outcomeOf(name, work, {scope, timeoutS, noRetry = []}) {
   const controller = new AbortController()
   let timer
   let value
@@ -91,16 +84,23 @@ async function outcomeOf(name, work, {scope, timeoutS, noRetry = [], warnOnce}) 
     }
     const failure = describe(error)
     // The job service stores only text and booleans.
-    if (failure.http) return {failure: {...failure, http: JSON.stringify(failure.http), permanent: true}}
-    return {failure: {...failure, ...([noRetry].flat().some((type) => error instanceof type) && {permanent: true})}}
+    const isFinal = (failure.http && !RETRIED_STATUSES.includes(failure.http.status)) || [noRetry].flat().some((type) => error instanceof type)
+    const refusal = failure.http && {http: JSON.stringify(failure.http), status: String(failure.http.status)}
+    return {failure: {...failure, ...refusal, ...(isFinal && {permanent: true})}}
   } finally {
     clearTimeout(timer)
   }
   try {
-    return {value: JSON.parse(JSON.stringify(value ?? null, reportChanges(name, warnOnce)))}
+    return {value: JSON.parse(JSON.stringify(value ?? null, restorable))}
   } catch (error) {
     return {failure: {message: `its result isn't a JSON value (${error.message})`, permanent: true, has_run: true}}
   }
+}
+
+/** Returns the response with which a child job has failed. */
+function responseOf({http: {status, headers}, content_type: contentType, body}) {
+  const type = contentType.split('; funker-types=')[0]
+  return new Response(Buffer.from(body, 'base64'), {status, headers: [...headers, ['content-type', type]]})
 }
 
 function resultOf(name, {failure, value, body, content_type: contentType}) {
@@ -109,6 +109,7 @@ function resultOf(name, {failure, value, body, content_type: contentType}) {
       ? Object.assign(new CallerError(failure.message, JSON.parse(failure.http)), {name: 'StepFailed'})
       : permanentError('StepFailed', `the step '${name}' has failed: ${failure.message}`)
     const mayHaveRun = Boolean(failure.timed_out || failure.is_lost)
+    if (failure.response) error.response = responseOf(JSON.parse(failure.response))
     throw Object.assign(error, {exceptionType: failure.exception_type, mayHaveRun}, failure.status && {status: Number(failure.status)})
   }
   if (body === undefined) return value
@@ -171,7 +172,7 @@ export function workflowOf(call) {
     if (run?.isClosed) await never()
     const scope = call.jobId || call.callId
     if (currentStep.getStore()) return work({signal: new AbortController().signal, idempotencyKey: `${scope}:${currentStep.getStore()}`})
-    if (!run) return resultOf(name, await outcomeOf(name, work, {scope, warnOnce}))
+    if (!run) return resultOf(name, await outcomeOf(name, work, {scope}))
     previousStep = name
     const noRetry = [classes ?? []].flat().filter((type) => type?.prototype)
     if (noRetry.length < [classes ?? []].flat().length) warnOnce('noRetry', `noRetry of the step '${name}' needs error classes`)
@@ -185,7 +186,7 @@ export function workflowOf(call) {
       if (timeoutS && 1000 * timeoutS > leftMs + MARGIN_MS) {
         warnOnce('timeout', `the step '${name}' has a timeout of ${timeoutS}s, but its call ends in ${Math.round(leftMs / 1000)}s. Raise the function's \`--timeout\``)
       }
-      return unwatched(() => outcomeOf(name, work, {scope, timeoutS, noRetry, warnOnce}))
+      return unwatched(() => outcomeOf(name, work, {scope, timeoutS, noRetry}))
     })
     return resultOf(name, await run.reach({name, kind: 'step', fields: {options}, starts, execute}))
   }
@@ -211,7 +212,7 @@ export function workflowOf(call) {
       requireJob('start a child job')
       const fields = submitFields(options)
       const submit = ({idempotencyKey}) =>
-        sendRequest(call, {do: 'submit', function: functionName, value, ...fields, idempotency_key: fields.idempotency_key || idempotencyKey}).then(submittedId)
+        sendRequest(call, {do: 'submit', function: functionName, value: checked(value), ...fields, idempotency_key: fields.idempotency_key || idempotencyKey}).then(submittedId)
       const starts = {function: String(functionName), digest: ''}
       try {
         starts.digest = digestOf(1, [value])
@@ -233,7 +234,7 @@ export function workflowOf(call) {
         const batch = inputs.slice(start, start + BATCH_SIZE)
         const digest = digestOf(inputs.length, batch)
         const submit = async ({idempotencyKey}) => {
-          const jobs = batch.map((value, number) => ({function: functionName, value, ...fields, idempotency_key: `${idempotencyKey}:${number}`}))
+          const jobs = batch.map((value, number) => ({function: functionName, value: checked(value), ...fields, idempotency_key: `${idempotencyKey}:${number}`}))
           const submitted = []
           for (const part of splitBySize(jobs)) submitted.push(...await sendRequest(call, {do: 'submit_many', jobs: part}))
           return {ids: submitted.map(submittedId), digest}

@@ -11,17 +11,14 @@ from typing import Any, NamedTuple
 from funker_runtime.codec.errors import UnsupportedSignature
 from funker_runtime.codec.parameters import VARARGS, VARKEYWORDS, unwrapped
 
-#: The attributes that mark a typed handler, and one with `result=True`. `functools.wraps` copies
-#: them to wrappers.
+#: The attribute that marks a typed handler. `functools.wraps` copies it to wrappers.
 TYPED_MARK = "__funker_typed__"
-RESULT_MARK = "__funker_typed_result__"
 #: How many decorators without `functools.wraps` are searched.
 _MAX_DEPTH = 10
 
 
 class Declaration(NamedTuple):
     function: Any
-    has_typed_result: bool = False
     #: How many leading parameters, and which named ones, a `functools.partial` supplies.
     bound_count: int = 0
     bound_names: frozenset[str] = frozenset()
@@ -38,8 +35,6 @@ def declaration_of(handler: Any) -> Declaration | None:
         function, _ = unwrapped(found.function)
         layers = (*wrappers, innermost, function)
         is_typed = is_typed or any(hasattr(layer, TYPED_MARK) for layer in layers)
-        if any(hasattr(layer, RESULT_MARK) for layer in layers):
-            found = found._replace(has_typed_result=True)
         if isinstance(innermost, functools.partial):
             found = found._replace(
                 function=innermost.func,
@@ -79,9 +74,9 @@ def _decorated(wrapper: Any, handler: Any) -> Any:
         local_functions = [each for each in functions if "<locals>" in each.__qualname__]
         candidates = replaced or (local_functions if code.co_flags & VARARGS else [])
         return candidates[0] if len(candidates) == 1 else None
-    if any(hasattr(function, RESULT_MARK) for function in replaced):
+    if any(hasattr(function, TYPED_MARK) for function in replaced):
         raise UnsupportedSignature(
-            f"{replaced[0].__name__}: a decorator hides `@funker.typed(result=True)`. "
+            f"{replaced[0].__name__}: a decorator hides `@funker.typed`. "
             f"Add `@functools.wraps` to {function.__qualname__}"
         )
     return None

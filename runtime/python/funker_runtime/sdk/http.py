@@ -1,4 +1,4 @@
-"""HTTP for handlers: the request behind a call, and responses with a status and headers."""
+"""HTTP for handlers: the request behind a call."""
 
 from __future__ import annotations
 
@@ -7,10 +7,8 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from types import CodeType
 from typing import Any
 
-from funker_runtime.codec.arguments import decode_arguments, is_multipart
-from funker_runtime.codec.errors import permanent
+from funker_runtime.codec.arguments import decode_body, is_multipart, query_beside
 from funker_runtime.codec.parameters import VARARGS, Parameters
-from funker_runtime.codec.results import encode
 from funker_runtime.invocation.handler import CallableHandler, is_async
 
 
@@ -70,40 +68,6 @@ class Request:
         return f"<Request {self.method} {self.path}>"
 
 
-class Response:
-    """A result with an HTTP status and headers. Callers that don't use HTTP get only the body.
-
-    `body` is anything that a handler may return. Its content type is inferred from its value,
-    unless there is a `content-type` header. `headers` is a mapping, or a list of pairs if a name
-    occurs several times. Raises `ValueError` for an invalid status or header.
-    """
-
-    def __init__(
-        self,
-        body: Any = b"",
-        *,
-        status: int = 200,
-        headers: Mapping[str, str] | Iterable[tuple[str, str]] = (),
-    ) -> None:
-        if not isinstance(status, int) or not 200 <= status <= 599:
-            raise permanent(ValueError(f"status={status!r} isn't a number from 200 to 599"))
-        pairs = headers.items() if isinstance(headers, Mapping) else headers
-        self.body = body
-        self.status = int(status)  # an HTTPStatus is an int, too
-        self.headers = tuple((_checked(name, value), value) for name, value in pairs)
-
-    def encoded(self) -> tuple[dict[str, Any], Any]:
-        head, body = encode(self.body)
-        headers = []
-        for name, value in self.headers:
-            if name == "content-type":
-                head["content_type"] = value
-            else:
-                headers.append((name, value))
-        head["http"] = {"status": self.status, "headers": headers}
-        return head, body
-
-
 class RequestHandler(CallableHandler):
     """A function with a `request` parameter.
 
@@ -129,14 +93,21 @@ class RequestHandler(CallableHandler):
 
     def run(self, call: Mapping[str, Any], body: bytes) -> Any:
         value: Any = {}
+        parameters = self._parameters
         if self._takes_other_arguments or "http" not in call:
+            query = []
             try:
-                value = decode_arguments(call, body, self._parameters)
+                query = query_beside(call, body, parameters)
+                value = decode_body(call, body, parameters)
             except ValueError:
-                if is_multipart(call["content_type"]) and not self._parameters.file:
+                if is_multipart(call["content_type"]) and not parameters.file:
                     value = body  # the handler has the request, and can parse the form itself
-                elif self._parameters.required:
+                elif parameters.required:
                     raise  # a handler without required parameters doesn't need a valid body
+            first = parameters.plain_types.get(parameters.first)
+            if value is body and first and first.cls is not bytes and not parameters.required:
+                value = {}  # an option such as `page: int = 1` doesn't take the body
+            value = parameters.converted(parameters.with_query(value, query))
         if isinstance(value, dict):
             args: tuple[Any, ...] = ()
             kwargs = value
@@ -190,17 +161,3 @@ def as_text(name: str, value: str) -> str:
 
         return unquote(value)
     return value
-
-
-def _checked(name: object, value: object) -> str:
-    """Return a header's name in lower case. Raises `ValueError` for an invalid header."""
-    # Avoids regular expressions, which each fresh process would have to compile.
-    bare = name.replace("-", "").replace("_", "") if isinstance(name, str) else ""
-    if not (bare.isascii() and bare.isalnum()):
-        raise permanent(ValueError(f"{name!r} can't be the name of a header"))
-    if not isinstance(value, str):
-        kind = type(value).__name__
-        raise permanent(ValueError(f"header {name}: the value must be a str, not {kind}"))
-    if not value.isprintable() or max(value, default="") > "\xff":
-        raise permanent(ValueError(f"header {name}: {value!r} isn't text of one line, in Latin-1"))
-    return str(name).lower()

@@ -1,8 +1,9 @@
 """Encodes the results of workflow steps, so that a replay returns the same value as the first run.
 
-JSON values and bytes are encoded like a call's arguments. Anything else becomes typed JSON:
+Steps use the encoding of calls (`funker.util.typed_json`), and add instances of classes to it. A
+result that isn't plain JSON or bytes has its types in the body, where their size has no limit:
 
-    {"version":1,"value":{"total":{"$type":"decimal","value":"9.90"}}}
+    {"version":2,"value":{"total":"9.90"},"types":[[1,0,["decimal"]]]}
 
 Invariants:
 - Dataclasses and pydantic models are restored from their attributes. `__init__`, `__post_init__`
@@ -10,7 +11,7 @@ Invariants:
 - The only classes that a body can have instantiated by name are dataclasses, enums, and pydantic's
   models and URLs. Names are stable because the runtime imports a handler by its module name.
 - A set is restored with its order. One that was stored up to release 0.3.0 has none.
-- Plain JSON imports nothing, which is why imports are local. pydantic is never imported here.
+- Plain JSON imports nothing further, which is why imports are local. pydantic is never imported.
 """
 
 from __future__ import annotations
@@ -19,15 +20,13 @@ import json
 import sys
 from typing import Any
 
-from funker.client.call_encoding import decode_value, encode_value
 from funker.protocol.errors import FunkerError
-from funker.protocol.messages import STEP_VALUE, media_type
+from funker.protocol.messages import BYTES, JSON, STEP_VALUE, media_type
+from funker.protocol.values import decode_value, plain_json
+from funker.util.typed_json import Splitter, Unsupported, join
 
-FORMAT_VERSION = 1
+FORMAT_VERSION = 2
 
-#: The key that marks a JSON object as a typed value. A user's dict with it is stored as pairs.
-_TAG = "$type"
-_COLLECTIONS: dict[str, type] = {"tuple": tuple, "set": set, "frozenset": frozenset}
 #: Attributes that `typing` and pydantic set, and that aren't stored as attributes.
 _INTERNAL_ATTRIBUTES = frozenset(
     ("__orig_class__", "__pydantic_extra__", "__pydantic_fields_set__", "__pydantic_private__")
@@ -44,29 +43,20 @@ class ValueCodecError(FunkerError):
     """Raised if a step's result can't be stored, or a stored result can't be restored."""
 
 
-class _Unsupported(Exception):
-    """Raised for a part of a value. The message continues "result.x is a T"."""
-
-
 def encode(value: Any) -> tuple[str, bytes]:
     """Return a result's content type and body. Raises only `ValueCodecError`."""
+    if type(value) in (bytes, memoryview):
+        return BYTES, bytes(value)
     try:
-        return encode_value(value)
-    except (Exception, SystemExit):  # noqa: BLE001, S110 - `_dump` finds the part at fault
-        pass
-    try:
-        tree = _dump(value, "result", set())
-        body = json.dumps({"version": FORMAT_VERSION, "value": tree}, separators=(",", ":"))
-        restored_tree = _dump(_load(json.loads(body)["value"]), "result", set())
+        if (body := plain_json(value)) is not None:
+            return JSON, body
+        return STEP_VALUE, _encode_typed(value)
     except ValueCodecError:
         raise
     except RecursionError:
-        raise _refusal("result", value, " that is nested too deeply") from None
+        raise _refusal("result", value, " that is nested too deeply, or contains itself") from None
     except (Exception, SystemExit) as error:
-        raise _refusal("result", value, f" that can't be restored ({_describe(error)})") from error
-    if restored_tree != tree:
-        raise _refusal("result", value, " that would change when it is restored")
-    return STEP_VALUE, body.encode()
+        raise _refusal("result", value, f" that raised {_describe(error)}") from error
 
 
 def decode(content_type: str, body: bytes) -> Any:
@@ -75,12 +65,15 @@ def decode(content_type: str, body: bytes) -> Any:
         return decode_value(content_type, body)
     try:
         document = json.loads(body)
-        if (version := document["version"]) != FORMAT_VERSION:
+        if (version := document["version"]) not in (1, FORMAT_VERSION):
             raise ValueCodecError(
                 f"the result has format version {version}, but this runtime reads version"
                 f" {FORMAT_VERSION}. Upgrade Funker and redeploy the function"
             )
-        return _load(document["value"])
+        if version == 1:
+            return _load(_from_version_1(document["value"]))
+        classes = {"tuple": tuple, "instance": _Stored, **_ordered_classes()}
+        return _load(join(document["value"], document["types"], classes))
     except ValueCodecError:
         raise
     except (Exception, SystemExit) as error:
@@ -93,121 +86,91 @@ def decode(content_type: str, body: bytes) -> Any:
 # Encoding
 
 
-def _dump(value: Any, path: str, ancestors: set[int]) -> Any:
-    """Return a value's JSON tree. `ancestors` has the ids of the values that contain it."""
-    if id(value) in ancestors:
-        raise _refusal(path, value, " that contains itself")
-    ancestors.add(id(value))
+class _Instance(dict[str, Any]):
+    """Describes an instance of a class. It adds nothing to the path in an error."""
+
+
+class _Attributes(dict[str, Any]):
+    """Attributes by name."""
+
+
+class _StepSplitter(Splitter):
+    def in_order(self, items: Any) -> list[Any]:
+        return [*items]
+
+    def substitute(self, value: Any) -> tuple[str, Any] | None:
+        cls = type(value)
+        if kind := _class_kind(cls):
+            try:
+                name = _dump_class(cls)
+                return "instance", _Instance({"$type": kind, "class": name, **_dump(kind, value)})
+            except Unsupported as error:
+                raise Unsupported(value, error.reason) from None
+        if cls.__module__.startswith("pydantic") and "Secret" in cls.__name__:
+            raise Unsupported(value, ", which would be stored in plain text")
+        zone = getattr(value, "tzinfo", None)
+        if zone is not None and zone.utcoffset(None) is None and not getattr(zone, "key", ""):
+            raise Unsupported(
+                value, " whose time zone is neither a fixed offset nor a named ZoneInfo"
+            )
+        return None
+
+
+def _encode_typed(value: Any) -> bytes:
+    def body_of(value: Any) -> bytes:
+        splitter = _StepSplitter()
+        fields = {
+            "version": FORMAT_VERSION,
+            "value": splitter.split(value),
+            "types": splitter.types,
+        }
+        return json.dumps(fields, separators=(",", ":")).encode()
+
     try:
-        return _dump_by_type(value, path, ancestors)
-    except (ValueCodecError, RecursionError):
-        raise
-    except _Unsupported as reason:
-        raise _refusal(path, value, str(reason)) from None
-    except (Exception, SystemExit) as error:
-        raise _refusal(path, value, f" that raised {_describe(error)}") from error
-    finally:
-        ancestors.remove(id(value))
+        body = body_of(value)
+    except Unsupported as error:
+        raise _refusal(_path(error), error.value, error.reason) from None
+    if body_of(decode(STEP_VALUE, body)) != body:
+        raise _refusal("result", value, " that would change when it is restored")
+    return body
 
 
-def _dump_by_type(value: Any, path: str, ancestors: set[int]) -> Any:
-    # Types must match exactly, because a subclass would be restored as its base class.
-    cls = type(value)
-    if cls is float and not abs(value) < float("inf"):
-        raise _Unsupported(f" that isn't finite ({value})")
-    if value is None or cls in (str, int, float, bool):
-        return value
-    if cls in (list, tuple):
-        items = [_dump(item, f"{path}[{index}]", ancestors) for index, item in enumerate(value)]
-        return items if cls is list else _node("tuple", items)
-    if isinstance(value, set | frozenset):
-        kind = "set" if isinstance(value, set) else "frozenset"
-        if cls is _COLLECTIONS[kind] or isinstance(value, _ordered_class(kind)):
-            items = [_dump(item, f"list({path})[{i}]", ancestors) for i, item in enumerate(value)]
-            return _node(kind, items) | {"is_ordered": True}
-    if cls is dict:
-        pairs = []
-        for index, (key, item) in enumerate(value.items()):
-            key_tree = _dump(key, f"list({path})[{index}]", ancestors)
-            label = json.dumps(key, ensure_ascii=False) if type(key) is str else repr(key)
-            pairs.append((key_tree, _dump(item, f"{path}[{label}]", ancestors)))
-        is_plain = all(type(key) is str and key != _TAG for key in value)
-        return dict(pairs) if is_plain else _node("dict", pairs)
-    if kind := _class_kind(cls):
-        return {_TAG: kind, "class": _dump_class(cls)} | _dump_object(kind, value, path, ancestors)
-    return _dump_scalar(value)
+def _path(error: Unsupported) -> str:
+    path = "result"
+    for container, key in error.path:
+        if isinstance(container, _Attributes):
+            path += f".{key}"
+        elif not isinstance(container, _Instance):
+            path += f"[{json.dumps(key, ensure_ascii=False) if type(key) is str else repr(key)}]"
+    return path
 
 
-def _dump_scalar(value: Any) -> Node:
-    import base64
-    import datetime
-    import decimal
-    import uuid
-
-    cls = type(value)
-    if cls in (bytes, bytearray):
-        return _node(cls.__name__, base64.b64encode(value).decode())
-    if cls in (datetime.date, decimal.Decimal, uuid.UUID):
-        return _node(cls.__name__.lower(), str(value))
-    if cls is datetime.timedelta:
-        units = ("days", "seconds", "microseconds")
-        return _node("timedelta", {unit: getattr(value, unit) for unit in units})
-    if cls in (datetime.datetime, datetime.time):
-        return _dump_time(value)
-    if cls.__module__.startswith("pydantic") and "Secret" in cls.__name__:
-        raise _Unsupported(", which would be stored in plain text")
-    raise _Unsupported("")
-
-
-def _dump_time(value: Any) -> Node:
-    import datetime
-    import zoneinfo
-
-    node = _node(type(value).__name__, value.isoformat())
-    zone = value.tzinfo
-    if isinstance(zone, zoneinfo.ZoneInfo) and zone.key:
-        node["zone"] = zone.key
-    elif zone is not None and zone.utcoffset(None) is None:
-        raise _Unsupported(" whose time zone is neither a fixed offset nor a named ZoneInfo")
-    elif isinstance(zone, datetime.timezone):
-        name = zone.tzname(None)
-        if name != datetime.timezone(zone.utcoffset(None)).tzname(None):
-            node["offset_name"] = name
-    if value.fold:
-        node["fold"] = value.fold
-    return node
-
-
-def _dump_object(kind: str, value: Any, path: str, ancestors: set[int]) -> Node:
+def _dump(kind: str, value: Any) -> Node:
     """Return the contents of an enum member, a URL, a dataclass or a model."""
     import enum
 
     cls = type(value)
     if kind == "url":
         if str(cls(str(value))) != str(value):
-            raise _Unsupported(" that would change when it is parsed again")
+            raise Unsupported(value, " that would change when it is parsed again")
         return {"value": str(value)}
     if kind == "enum":
         if isinstance(value, enum.Flag):  # a combination of flags has no member name
             return {"value": value.value}
         if cls.__members__.get(value.name) is not value:
-            raise _Unsupported(" that isn't a declared member")
+            raise Unsupported(value, " that isn't a declared member")
         return {"value": value.name}
     if any(not base.__flags__ & (1 << 9) for base in cls.__mro__[:-1]):  # Py_TPFLAGS_HEAPTYPE
-        raise _Unsupported(" that inherits from a built-in type")
-
-    def dump_attributes(attributes: Node) -> Node:
-        return {name: _dump(item, f"{path}.{name}", ancestors) for name, item in attributes.items()}
-
+        raise Unsupported(value, " that inherits from a built-in type")
     state, names = _get_state(value), _fields(kind, cls)
     parts: Node = {
-        "fields": dump_attributes({name: state[name] for name in names if name in state}),
+        "fields": _Attributes({name: state[name] for name in names if name in state}),
         "unset": [name for name in names if name not in state],
-        "attributes": dump_attributes({name: state[name] for name in state if name not in names}),
+        "attributes": _Attributes({name: state[name] for name in state if name not in names}),
     }
     if kind == "model":
-        parts["extra"] = dump_attributes(value.__pydantic_extra__ or {})
-        parts["private"] = dump_attributes(value.__pydantic_private__ or {})
+        parts["extra"] = _Attributes(value.__pydantic_extra__ or {})
+        parts["private"] = _Attributes(value.__pydantic_private__ or {})
         parts["fields_set"] = sorted(value.__pydantic_fields_set__)
     return {key: part for key, part in parts.items() if part}
 
@@ -234,21 +197,17 @@ def _dump_class(cls: Any) -> Any:
             return {"union": arguments}
         return {"origin": _dump_class(origin), "arguments": arguments}
     if not isinstance(cls, type):
-        raise _Unsupported(f" with the type argument {cls!r}, which isn't a class")
+        raise Unsupported(cls, f" with the type argument {cls!r}, which isn't a class")
     if "<locals>" in cls.__qualname__:
-        raise _Unsupported(f", and {cls.__name__} is defined inside a function")
+        raise Unsupported(cls, f", and {cls.__name__} is defined inside a function")
     name = f"{cls.__module__}:{cls.__qualname__}"
     try:
         is_importable = _load_class(name) is cls
     except ValueCodecError:
         is_importable = False
     if not is_importable:
-        raise _Unsupported(f", and {cls.__name__} can't be imported as {name}")
+        raise Unsupported(cls, f", and {cls.__name__} can't be imported as {name}")
     return name
-
-
-def _node(kind: str, value: Any) -> Node:
-    return {_TAG: kind, "value": value}
 
 
 def _refusal(path: str, value: Any, reason: str) -> ValueCodecError:
@@ -260,21 +219,23 @@ def _refusal(path: str, value: Any, reason: str) -> ValueCodecError:
 # Decoding
 
 
-def _load(node: Any) -> Any:
-    if isinstance(node, list):
-        return [_load(item) for item in node]
-    if not isinstance(node, dict):
-        return node
-    if _TAG not in node:
-        return {key: _load(item) for key, item in node.items()}
-    kind = node[_TAG]
-    if kind == "dict":
-        return dict(_load(node["value"]))
-    if kind in _COLLECTIONS:
-        collection = _ordered_class(kind) if node.get("is_ordered") else _COLLECTIONS[kind]
-        return collection(_load(node["value"]))
-    if "class" not in node:
-        return _load_scalar(kind, node)
+class _Stored:
+    """An instance that isn't built yet, because its container may be a field that is gone."""
+
+    def __init__(self, node: Node) -> None:
+        self.node = node
+
+
+def _load(value: Any) -> Any:
+    """Build the instances within a value."""
+    if isinstance(value, dict):
+        return {_load(key): _load(item) for key, item in value.items()}
+    if isinstance(value, list | tuple | set | frozenset):
+        return type(value)(map(_load, value))
+    if not isinstance(value, _Stored):
+        return value
+    node = value.node
+    kind = node["$type"]
     cls = _load_class(node["class"])
     if not kind or _class_kind(cls) != kind:
         raise _incompatible(f"{node['class']} isn't the stored kind of class ({kind})")
@@ -289,30 +250,34 @@ def _load(node: Any) -> Any:
     return _load_object(kind, cls, node)
 
 
-def _load_scalar(kind: str, node: Node) -> Any:
+def _from_version_1(node: Any) -> Any:
+    """Read a result of releases up to 0.4.0, in which an object with `$type` is a typed value."""
     import base64
     import datetime
-    import decimal
-    import uuid
 
-    parsers: dict[str, Any] = {
-        "bytes": base64.b64decode,
-        "bytearray": lambda text: bytearray(base64.b64decode(text)),
-        "date": datetime.date.fromisoformat,
-        "datetime": datetime.datetime.fromisoformat,
-        "decimal": decimal.Decimal,
-        "time": datetime.time.fromisoformat,
-        "timedelta": lambda units: datetime.timedelta(**units),
-        "uuid": uuid.UUID,
-    }
-    value = parsers[kind](node["value"])
-    if "zone" in node:
-        import zoneinfo
+    from funker.util import standard_types
 
-        value = value.replace(tzinfo=zoneinfo.ZoneInfo(node["zone"]))
-    if "offset_name" in node:
-        value = value.replace(tzinfo=datetime.timezone(value.utcoffset(), node["offset_name"]))
-    return value.replace(fold=node["fold"]) if "fold" in node else value
+    def members(nodes: Node) -> Node:
+        return {name: _from_version_1(item) for name, item in nodes.items()}
+
+    if not isinstance(node, dict):
+        return [*map(_from_version_1, node)] if isinstance(node, list) else node
+    if (kind := node.get("$type")) is None:
+        return members(node)
+    if "class" in node:
+        parts = node.keys() & {"fields", "attributes", "extra", "private"}
+        return _Stored(node | {part: members(node[part]) for part in parts})
+    value = _from_version_1(node["value"])
+    classes = {"dict": dict, "tuple": tuple, "set": set, "frozenset": frozenset}
+    if kind in classes:
+        return (_ordered_classes() if node.get("is_ordered") else classes)[kind](value)
+    if kind in ("bytes", "bytearray"):
+        return (bytes if kind == "bytes" else bytearray)(base64.b64decode(value))
+    if kind == "timedelta":
+        return datetime.timedelta(**value)
+    if kind in ("datetime", "time"):
+        kind = f"{kind}|{node.get('fold', 0)}|{node.get('zone', '')}|{node.get('offset_name', '')}"
+    return standard_types.from_text(kind, value)
 
 
 def _load_object(kind: str, cls: Any, node: Node) -> Any:
@@ -411,10 +376,10 @@ def _incompatible(problem: str) -> ValueCodecError:
 # Shared by both directions
 
 
-def _ordered_class(kind: str) -> type:
+def _ordered_classes() -> dict[str, Any]:
     from funker_runtime.sdk.ordered_sets import OrderedFrozenSet, OrderedSet
 
-    return OrderedSet if kind == "set" else OrderedFrozenSet
+    return {"set": OrderedSet, "frozenset": OrderedFrozenSet}
 
 
 def _class_kind(cls: type) -> str:

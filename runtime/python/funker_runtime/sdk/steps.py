@@ -20,14 +20,19 @@ from types import CoroutineType
 from typing import TYPE_CHECKING, Any, NamedTuple, ParamSpec, TypeVar, cast
 from weakref import WeakKeyDictionary
 
-from funker.client import call_context, jobs_api
-from funker.client.call_encoding import decode_value
-from funker.protocol.errors import CallerError, CallError, FunctionError, FunkerError
-from funker.protocol.messages import STEP_VALUE
+from funker.client import call_context, failed_responses, jobs_api
+from funker.client.jobs import decode_content
+from funker.protocol.errors import (
+    CallerError,
+    CallError,
+    FunctionError,
+    FunkerError,
+    is_final_status,
+)
 from funker_runtime.codec import error_report
 from funker_runtime.codec.caller_errors import as_caller_error
 from funker_runtime.codec.errors import permanent
-from funker_runtime.sdk import json_changes, step_values
+from funker_runtime.sdk import step_values
 from funker_runtime.sdk.throttle import Throttle
 from funker_runtime.workflow import flows, step_timeouts
 from funker_runtime.workflow import run as workflow_run
@@ -57,8 +62,8 @@ class StepFailed(FunctionError):
     """Raised for a step that has failed its last retry, and again whenever the job is replayed.
 
     `exception_type` names the exception that the step raised. It is "TimeoutError" if the step
-    exceeded its timeout. A failed child job raises `StepFailed`, too. `status` is that of a
-    `CallerError` that was the cause, or else 500.
+    exceeded its timeout. A failed child job raises `StepFailed`, too. `status` and `response`
+    are those of the call or the `CallerError` that was the cause, or else 500 and None.
 
     `may_have_run` is true after a timeout, and for a lost child job. The work may then have had its
     effect, or may still be running, so don't compensate as if it had failed.
@@ -274,12 +279,17 @@ def _is_final(error: Exception, policy: Step) -> bool:
 
 def _failure(error: Exception, policy: Step) -> dict[str, Any]:
     """Return the fields of a step's failure. The job service stores only text and booleans."""
-    failure = error_report.describe(as_caller_error(error) or error)
+    cause = as_caller_error(error) or error
+    failure = error_report.describe(cause)
     if "http" in failure:
-        return failure | {"http": json.dumps(failure["http"]), "permanent": True}
-    if isinstance(error, CallerError):  # from a function that the step has called
-        failure["status"] = str(error.status)
-    return failure | ({"permanent": True} if _is_final(error, policy) else {})
+        failure["http"] = json.dumps(failure["http"])
+    is_final = _is_final(error, policy)
+    if isinstance(cause, FunctionError):  # the step's own refusal, or a function's that it called
+        failure["status"] = str(cause.status)
+        is_final = is_final or is_final_status(cause.status)
+        if cause.response is not None:
+            failure["response"] = failed_responses.response_to_text(cause.response)
+    return failure | ({"permanent": True} if is_final else {})
 
 
 def _outcome(policy: Step, call: Call) -> Flow:
@@ -308,12 +318,6 @@ def _outcome(policy: Step, call: Call) -> Flow:
         message = f"its result can't be stored: {error.message}. {error.hint}".strip(". ")
         failure = {"message": message, "exception_type": "TypeError", "permanent": True}
         return {"failure": failure | {"has_run": True}}
-    if call.run and content_type != STEP_VALUE and (change := json_changes.first_change(returned)):
-        call.run.warn_once(
-            change,
-            f"the result of the step {policy.name!r} is stored as JSON, so {change}, also in the "
-            "first run. Return JSON values",
-        )
     return {"content_type": content_type, "body": body}
 
 
@@ -354,12 +358,11 @@ def result_flow(run: Run, operation: Operation) -> Flow:
         if operation.kind == "wait":
             raise TimeoutError(entry["failure"]["message"])
         raise _step_failed(operation.name, entry["failure"])
-    if "value" in entry:
-        return entry["value"]
     if not (message := entry.get("omitted")):
         try:
-            decode = step_values.decode if operation.kind == "step" else decode_value
-            return decode(entry["content_type"], b64decode(entry["body"]))
+            if operation.kind == "step" and "body" in entry:
+                return step_values.decode(entry["content_type"], b64decode(entry["body"]))
+            return decode_content(entry)
         except FunkerError as error:
             message = f"the result of the step {operation.name!r} can't be read: {error.message}"
             message = f"{message}. {error.hint}".strip()
@@ -382,6 +385,8 @@ def _step_failed(name: str, failure: dict[str, Any]) -> StepFailed:
     else:
         error = StepFailed(f"the step {name!r} has failed: {message}", **details, permanent=True)
         error.status = int(failure.get("status", error.status))
+    if "response" in failure:
+        error.response = failed_responses.from_text(failure["response"])
     error.may_have_run = bool(failure.get("timed_out") or failure.get("is_lost"))
     return error
 

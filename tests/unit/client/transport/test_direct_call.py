@@ -215,6 +215,17 @@ def test_a_replica_gets_the_rest_of_the_deadline() -> None:
     assert call.deadline_ms == 20_000
 
 
+def test_without_a_deadline_only_the_replica_limits_a_running_call() -> None:
+    caller = seeking_call("busy", deadline_ms=None)
+    (call,) = [a.message for a in caller.receive(a_pong("idle")) if isinstance(a, SendTo)]
+    assert isinstance(call, Call)
+    assert call.deadline_ms is None
+    for _ in range(round(2 * DEADLINE_S)):
+        caller.receive(Accept(id=ID))
+        caller.advance(1)
+    assert caller.state is DirectCallState.RUNNING
+
+
 def test_without_an_idle_replica_look_ups_become_less_frequent() -> None:
     caller = seeking_call("busy")
     times = []
@@ -973,7 +984,7 @@ def test_a_body_within_the_replica_s_limit_is_sent_to_a_pinned_address(body) -> 
         ({"deadline_ms": 2000}, 0.5, 1500),
         ({"deadline_ms": 2000}, 1.999, 1),
         ({"deadline_ms": 2000}, 2, None),
-        ({}, 1, DEFAULT_CALL_DEADLINE_S * 1000 - 1000),
+        ({}, DEFAULT_CALL_DEADLINE_S, None),
     ],
 )
 def test_the_time_that_was_spent_is_deducted_from_the_deadline(fields, spent_s, left_ms) -> None:

@@ -14,12 +14,12 @@ from funker.protocol.status import FunctionStatus
 
 
 async def test_a_request_is_proxied_if_its_app_is_listed_right_after_the_dispatch():
-    router, reservations, waiters = Mock(), Mock(timeout_s=30), asyncio.Queue()
+    router, reservations, waiters = Mock(), Mock(), asyncio.Queue()
     reservations.pool_for.return_value.acquire = waiters.put_nowait
     refresher = FunctionCacheRefresher(router)
     clients = ClientAddresses((), b"", print)
     parts = {"refresher": refresher, "clients": clients, "sessions": Sessions(b"")}
-    app = App(router, timeout_s=30, tracebacks=False, admitter=Mock(), **parts)
+    app = App(router, tracebacks=False, admitter=Mock(), **parts)
     dispatcher = Dispatcher(app, reservations, admitter=Mock(), **parts)
 
     def dispatch_and_list(incoming):

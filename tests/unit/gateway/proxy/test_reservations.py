@@ -89,7 +89,7 @@ async def test_a_replica_on_a_swarm_can_name_only_an_address_that_confirms_its_k
             reader.put(Result(id=call.id))
             return reader
 
-    reservations = Reservations(Router(), timeout_s=1, is_on_swarm=is_on_swarm)  # type: ignore[arg-type]
+    reservations = Reservations(Router(), is_on_swarm=is_on_swarm)  # type: ignore[arg-type]
     pool = ReservationPool(reservations, PoolKey("web", credential))
     reservation = Reservation(request("web", b""), pool)
     with (
@@ -100,7 +100,7 @@ async def test_a_replica_on_a_swarm_can_name_only_an_address_that_confirms_its_k
 
 
 def test_an_upstream_is_forgotten_after_its_last_request() -> None:
-    reservations = Reservations(None, timeout_s=1)  # type: ignore[arg-type]
+    reservations = Reservations(None)  # type: ignore[arg-type]
     address = UpstreamAddress("10.0.0.1", 80, b"")
     upstream = reservations.upstream_state(address)
     upstream.pending[Reservation(request("web", b""), None)] = 0.0  # type: ignore[arg-type]
@@ -114,7 +114,7 @@ def test_an_upstream_is_forgotten_after_its_last_request() -> None:
 def test_the_reservations_of_a_busy_upstream_record_only_its_slowest_requests_of_each_report() -> (
     None
 ):
-    reservations = Reservations(None, timeout_s=1)  # type: ignore[arg-type]
+    reservations = Reservations(None)  # type: ignore[arg-type]
     while reservations.take_sample("web"):
         pass
     first, second = (

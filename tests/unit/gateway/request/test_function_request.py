@@ -129,9 +129,9 @@ def test_headers_too_large_for_a_call_are_refused() -> None:
 
 @pytest.mark.parametrize(
     ("timeout", "deadline_ms"),
-    [("1m", 60_000), ("250ms", 250), ("10h", 120_000), ("soon", 120_000), ("-1s", 120_000)],
+    [("1m", 60_000), ("250ms", 250), ("10h", 36_000_000), ("soon", None), ("-1s", None)],
 )
-def test_a_caller_can_shorten_the_deadline(timeout: str, deadline_ms: int) -> None:
+def test_a_caller_can_set_the_deadline(timeout: str, deadline_ms: int | None) -> None:
     assert a_call(x_timeout=timeout).deadline_ms == deadline_ms
 
 

@@ -4,7 +4,6 @@ import json
 
 import pytest
 
-from funker.client.jobs import decode_job_result
 from funker.jobs.db.schema import jobs
 from funker.jobs.queue import callbacks, serialize, steps
 from funker.jobs.queue.store import NewJob, State, Transition
@@ -17,13 +16,16 @@ NOW = 1_000_000.0
 @pytest.mark.parametrize(
     ("status", "retries", "policy", "state", "runs"),
     [
-        (499, 2, None, "done", 1),
+        (399, 2, None, "done", 1),
+        (499, 2, CallPolicy(idempotent=True, retries=2), "dead", 1),
+        (408, 2, None, "dead", 3),
+        (429, None, CallPolicy(idempotent=True, retries=2), "dead", 3),
         (500, None, CallPolicy(retries=2), "dead", 1),
         (503, 2, None, "dead", 3),
         (503, 1, CallPolicy(idempotent=True, retries=2), "dead", 6),
     ],
 )
-def test_a_5xx_fails_like_an_exception_and_keeps_its_response(
+def test_a_status_of_400_or_more_fails_the_job_and_keeps_its_response(
     store, status, retries, policy, state, runs
 ):
     (id,) = store.add([NewJob("pay", retries=retries)], NOW)
@@ -37,11 +39,21 @@ def test_a_5xx_fails_like_an_exception_and_keeps_its_response(
     assert serialize.outcome(job, job) == response
     (call,) = callbacks.create(job._replace(callback="note"), ended, NOW)
     fields = json.loads(call.body)
-    assert (fields["state"], decode_job_result(fields)) == (state, "down")
+    assert (fields["state"], fields["value"]) == (state, "down")
     assert ("failure" in fields) == (state == "dead")
     (webhook,) = callbacks.create(job._replace(callback="https://example.com"), ended, NOW)
     assert webhook.body == response.body
     assert ["X-Function-Status", str(status)] in json.loads(webhook.http)["headers"]
+
+
+@pytest.mark.parametrize(("status", "runs"), [(404, 1), (408, 3), (429, 3)])
+def test_a_caller_error_is_retried_only_for_408_and_429(store, status, runs):
+    (id,) = store.add([NewJob("pay", retries=2)], NOW)
+    refusal = Error(code="bad_request", message="no", http={"status": status, "headers": []})
+    while started := store.begin([id], NOW, {}):
+        store.end(started[0], steps.after_call(store, started[0], refusal, NOW), NOW)
+    job = store.get(id)
+    assert (job.state, job.attempt, serialize.failure(job, job).status) == ("dead", runs, status)
 
 
 @pytest.mark.parametrize("retry_safe", [True, False])

@@ -14,6 +14,7 @@ from funker.protocol.retry_policy import backoff_delay
 NOW = 1000.0
 ID = "1d" * 16
 HTTP = {"status": 404, "headers": []}
+CREATED = {"status": 201, "headers": []}
 EMPTY = dict.fromkeys(Job._fields)
 JOB = Job(
     **EMPTY | {"id": "job", "state": State.RUNNING, "attempt": 5, "failures": 1, "started_at": NOW}
@@ -47,7 +48,7 @@ def test_the_last_calls_of_a_job_are_those_that_have_started(fields, attempts):
 @pytest.mark.parametrize(
     ("fields", "stored"),
     [
-        ({"body": b"3", "http": HTTP}, (b"3", JSON, json.dumps(HTTP))),
+        ({"body": b"3", "http": CREATED}, (b"3", JSON, json.dumps(CREATED))),
         ({"content_type": "a\0"}, (b"", BYTES, "")),
     ],
 )

@@ -87,9 +87,7 @@ def test_a_body_is_text_for_a_parameter_annotated_as_text() -> None:
         assert result_of(optional_text, "Grüße".encode(), kind) == ["'Grüße'"]
         with pytest.raises(ValueError, match="isn't UTF-8"):
             result_of(required_text, b"\xff", kind)
-    assert invoke(required_text, {"content_type": BYTES}, b"x")[1] == b"[\"b'x'\"]", (
-        "as a program sent it"
-    )
+    assert invoke(required_text, {"content_type": BYTES}, b"x")[1] == b"[\"'x'\"]"
 
 
 @pytest.mark.parametrize("kind", [FORM, TEXT, BYTES, "image/png"])

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from funker.protocol.messages import TEXT
+from funker.protocol.response import Response
 from funker_runtime.codec import results
-from funker_runtime.sdk.http import Response
 
 
 @pytest.mark.parametrize("text", ["<!DOCTYPE html>\n<p>hi", "\n  <html lang=de>", "<h1>Hi", "<3"])

@@ -108,7 +108,7 @@ def test_a_text_parameter_gets_the_text_as_it_was_sent(way, text):
         result = run(echo, body.encode(), "multipart/form-data; boundary=b", query="")
     else:
         result = run(echo, query=form) if way == "query" else run(echo, form.encode(), FORM, "")
-    assert result == [text, text, text, [text, text], 1, 1.1]
+    assert result == [text, text, text, [text, text], 1, "1.10"]
 
 
 def test_a_query_may_have_fields_that_the_handler_does_not_take():

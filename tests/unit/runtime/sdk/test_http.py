@@ -138,7 +138,7 @@ def test_over_http_the_parameter_request_is_always_the_request() -> None:
         return [x]
 
     for body in (b"\x1f\x8b{", b'{"request": 5}', b"[" * 100_000):
-        assert result_of(handle, GET, body) == ["Request", len(body), 0]
+        assert result_of(handle, GET, body) == ["Request", len(body), 1]  # from the query
     with pytest.raises(ValueError, match="the body isn't valid JSON"):
         result_of(strict, GET, b"{")
 
@@ -166,9 +166,11 @@ def echo(*values: Any, **named: Any) -> Any:
     return [*values, named]
 
 
-def test_the_query_supplies_the_arguments_if_there_is_no_body() -> None:
+def test_the_query_supplies_the_arguments_that_the_body_lacks() -> None:
     assert result_of(echo) == [{"x": 1, "y": "two", "tag": ["a", "b"], "flag": ""}]
-    assert result_of(echo, GET, b'{"z":3}') == [{"z": 3}]
+    assert result_of(echo, GET, b'{"x":2,"z":3}') == [
+        {"x": 2, "y": "two", "tag": ["a", "b"], "flag": "", "z": 3}
+    ]
     assert result_of(echo, PLAIN, b"") == [{}]
 
 

@@ -22,7 +22,8 @@ import pydantic
 import pytest
 from pydantic import BaseModel, ConfigDict, Field, HttpUrl, PrivateAttr, RootModel, SecretStr
 
-from funker.client.call_encoding import decode_value, encode_value
+from funker.client.call_encoding import encode_value
+from funker.protocol.values import decode_value
 from funker_runtime.sdk import step_values
 from funker_runtime.sdk.step_values import STEP_VALUE, ValueCodecError, decode, encode
 
@@ -156,9 +157,7 @@ def stored(kind: str, name: str, **contents: Any) -> bytes:
     return json.dumps({"version": 1, "value": node}).encode()
 
 
-@pytest.mark.parametrize(
-    "value", [None, {"$type": "date"}, (1, 2.5), {1: "a"}, b"\xff", bytearray(b"a"), Size.SMALL]
-)
+@pytest.mark.parametrize("value", [None, {"$type": "date"}, [1, 2.5], b"\xff"])
 def test_json_values_and_bytes_keep_their_released_encoding(value) -> None:
     assert encode(value) == encode_value(value)
     assert decode(*encode(value)) == decode_value(*encode_value(value))
@@ -196,7 +195,24 @@ TYPED_VALUES = [
 ]
 
 
-@pytest.mark.parametrize("value", TYPED_VALUES, ids=lambda value: type(value).__name__)
+#: Up to release 0.4.0, these were stored as plain JSON or bytes.
+NEWLY_TYPED_VALUES = [(1, 2.5), {1: "a"}, bytearray(b"a"), Size.SMALL]
+
+
+def test_the_results_of_release_0_4_0_are_restored() -> None:
+    documents = json.loads(Path(__file__).with_name("step_values_0.4.0.json").read_text())
+    for value, document in zip(TYPED_VALUES, documents, strict=True):
+        restored = decode(STEP_VALUE, json.dumps(document).replace("MODULE", __name__).encode())
+        assert (restored, repr(restored)) == (value, repr(value))
+
+
+def test_a_subclass_is_restored_as_its_standard_class() -> None:
+    assert repr(decode(*encode(collections.OrderedDict(day=DAY)))) == repr({"day": DAY})
+
+
+@pytest.mark.parametrize(
+    "value", TYPED_VALUES + NEWLY_TYPED_VALUES, ids=lambda value: type(value).__name__
+)
 def test_a_typed_value_is_restored_exactly(value) -> None:
     content_type, body = encode(value)
     restored = decode(content_type, body)
@@ -220,7 +236,7 @@ def test_a_time_that_pydantic_parsed_keeps_its_offset() -> None:
 
 
 def test_the_format_is_stable() -> None:
-    body = b'{"version":1,"value":{"total":{"$type":"decimal","value":"9.90"}}}'
+    body = b'{"version":2,"value":{"total":"9.90"},"types":[[1,0,["decimal"]]]}'
     assert encode({"total": Decimal("9.90")}) == (STEP_VALUE, body)
 
 
@@ -228,16 +244,15 @@ def test_the_format_is_stable() -> None:
     ("value", "message"),
     [
         ({"items": [1, 2, threading.Event()]}, 'result["items"][2] is a threading.Event'),
-        (Point({object()}), "list(result.x)[0] is an object"),
+        (Point({object()}), "result.x[0] is an object"),
         ([float("nan")], "result[0] is a float that isn't finite (nan)"),
-        (cycle(), 'result[0]["self"] is a list that contains itself'),
+        (cycle(), "nested too deeply, or contains itself"),
         (nested(5000), "result is a list that is nested too deeply"),
         (local_instance(), "Local is defined inside a function"),
         (dataclasses.make_dataclass("Made", [])(), "Made can't be imported"),
         (Failure(1), "Failure that inherits from a built-in type"),
         (Owner(token="hunter2"), "result.token is a pydantic.types.SecretStr, which would be"),
-        (collections.OrderedDict(day=DAY), "result is a collections.OrderedDict"),
-        ([datetime(2026, 1, 2, tzinfo=BrokenZone())], "[0] is a datetime.datetime that raised"),
+        ([datetime(2026, 1, 2, tzinfo=BrokenZone())], "result is a list that raised"),
         (BrokenDict(a=1), "BrokenDict"),
         ([10**5000], "Exceeds the limit"),
         (Point, "result is a type"),
@@ -279,7 +294,7 @@ def test_new_fields_get_defaults_and_removed_ones_are_dropped(body: bytes, expec
         (stored("url", "builtins:str", value="a"), "isn't the stored kind of class"),
         (stored("", "builtins:object"), "isn't the stored kind of class"),
         (stored("enum", "builtins:len", value=1), "isn't a class"),
-        (b'{"version":2}', "format version 2.* Upgrade Funker"),
+        (b'{"version":3}', "format version 3.* Upgrade Funker"),
         (b'{"version":1,"value":{"$type":"unknown"}}', "invalid"),
         (b"[", "invalid"),
     ],
@@ -313,11 +328,10 @@ def test_another_process_restores_a_result_and_imports_only_what_it_needs(tmp_pa
     script = f"""
 import sys
 sys.path.insert(0, {str(Path(step_values.__file__).parents[2])!r})
-import funker.client.call_encoding, funker_runtime.sdk
-before = set(sys.modules)
 from funker_runtime.sdk.step_values import STEP_VALUE, decode, encode
+before = set(sys.modules)
 decode(*encode([1]))
-assert set(sys.modules) - before == {{"funker_runtime.sdk.step_values"}}
+assert set(sys.modules) == before and not before & {{"datetime", "decimal", "uuid"}}
 order = decode(STEP_VALUE, {stored("dataclass", "handler:Order", fields={"id": 7})!r})
 assert decode(*encode({{order.id}})) == {{7}} and decode(*encode(order)) == order
 assert "pydantic" not in sys.modules

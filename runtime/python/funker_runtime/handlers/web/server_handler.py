@@ -23,7 +23,6 @@ from typing import TYPE_CHECKING, Any
 
 from funker.protocol.defaults import UPSTREAM_BLOCKED_AFTER_S
 from funker.protocol.http_headers import connection_options, is_connection_login
-from funker.protocol.messages import strip_partial_utf8
 from funker.util import fast_json, url_statuses
 from funker_runtime.codec import request_stream
 from funker_runtime.codec.results import EncodedResult, guess_stream_type, guess_type
@@ -71,12 +70,6 @@ _MAX_PORT_ATTEMPTS = 10
 _HOP_BY_HOP = frozenset({"connection", "content-length", "keep-alive", "transfer-encoding"})
 #: Response headers to strip: the content type has its own field, and the gateway sets the date.
 _STRIPPED_RESPONSE_HEADERS = _HOP_BY_HOP | {"content-type", "date"}
-#: How much of an error page is reported to callers that don't use HTTP.
-_ERROR_PAGE_BYTES = 500
-
-
-class ErrorStatus(Exception):
-    """Raised for a status of 400 or above if the caller doesn't use HTTP."""
 
 
 class NoResponse(Exception):
@@ -206,7 +199,7 @@ class Server(ContinuousProgram):
         ).start()
 
     def handle(self, call: Mapping[str, Any], body: bytes) -> EncodedResult:
-        """Raises `ErrorStatus` or `NoResponse`. If the server dies, so does this worker."""
+        """Raises `NoResponse`. If the server dies, so does this worker."""
         from http.client import HTTPException, IncompleteRead
 
         if call.get("visit") and self._reservations is not None:
@@ -230,7 +223,8 @@ class Server(ContinuousProgram):
                 _send(connection, http["method"], target, headers, body)
             self._wait_for_response(connection)
             response = connection.getresponse()
-            if call.get("stream") and self._is_streamed(response, is_http="http" in call):
+            is_long = response.length is None or response.length > self._max_body
+            if call.get("stream") and is_long:
                 streamed_result = _stream_response(response, call)
             response_body = response.read(self._max_body + 1)
             if (
@@ -257,25 +251,10 @@ class Server(ContinuousProgram):
         # Not in `finally`: stopping this call must not close a connection that another call reuses.
         if self._connections.pop(threading.get_ident(), None) and connection.sock is not None:
             self._idle_connections.append((connection, time.monotonic()))
-        if response.status >= 400 and "http" not in call:
-            page = (
-                strip_partial_utf8(response_body[:_ERROR_PAGE_BYTES])
-                .decode(errors="replace")
-                .strip()
-            )
-            raise ErrorStatus(f"the server responded with status {response.status}: {page}")
         return streamed_result or (
             _head(response, guess_type(response_body), has_length=not response_body),
             response_body,
         )
-
-    def _is_streamed(self, response: HTTPResponse, *, is_http: bool) -> bool:
-        """Return whether to stream the response, because its length is unknown or above the limit.
-
-        For a caller that doesn't use HTTP, an error page is buffered and included in the error.
-        """
-        is_long = response.length is None or response.length > self._max_body
-        return is_long and (is_http or response.status < 400)
 
     def stop(self, thread: int) -> None:
         if self._reservations is not None:

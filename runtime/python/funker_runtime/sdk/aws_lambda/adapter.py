@@ -8,12 +8,13 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from funker.protocol.messages import JSON, media_type
+from funker.protocol.response import Response
 from funker_runtime.codec.errors import InvalidArguments
 from funker_runtime.codec.json_body import from_json, is_json
 from funker_runtime.sdk.aws_lambda.proxy_event import ACCOUNT_ID, event_v1, event_v2
 from funker_runtime.sdk.aws_lambda.proxy_response import MalformedResponse, to_response
 from funker_runtime.sdk.aws_lambda.routes import DEFAULT_ROUTE, Routes
-from funker_runtime.sdk.http import Response, is_from_gateway
+from funker_runtime.sdk.http import is_from_gateway
 
 #: By payload format, the routes that match every request.
 _CATCH_ALL_ROUTES = {"1.0": ("/", "/{proxy+}"), "2.0": (DEFAULT_ROUTE,)}

@@ -9,15 +9,16 @@ from decimal import Decimal
 from typing import Any, NoReturn
 
 from funker.protocol.messages import JSON
+from funker.protocol.response import Response
 from funker.util.json_values import to_json_value
 from funker_runtime.codec.errors import permanent
-from funker_runtime.sdk.http import Response, is_from_gateway
+from funker_runtime.sdk.http import is_from_gateway
 
 
 class _JsonResult(Response):
     """A result that is already serialized."""
 
-    def encoded(self) -> tuple[dict[str, Any], Any]:
+    def encoded(self, encode: Any) -> tuple[dict[str, Any], Any]:  # noqa: ARG002
         return {"content_type": JSON}, self.body
 
 

@@ -10,9 +10,9 @@ from decimal import Decimal
 from typing import Any
 
 from funker.protocol.messages import JSON, TEXT
+from funker.protocol.response import Response
 from funker_runtime.codec.json_body import from_json
 from funker_runtime.sdk.aws_lambda.marshalling import marshal
-from funker_runtime.sdk.http import Response
 
 _is_status = re.compile(r"[2-5][0-9][0-9]").fullmatch
 _is_header_name = re.compile(r"[-!#$%&'*+.^_`|~\w]+", re.ASCII).fullmatch
@@ -26,8 +26,8 @@ class MalformedResponse(ValueError):
 class _ProxyResponse(Response):
     """The handler doesn't see the function's path prefix, so the gateway adds it to a redirect."""
 
-    def encoded(self) -> tuple[dict[str, Any], Any]:
-        head, body = super().encoded()
+    def encoded(self, encode: Any) -> tuple[dict[str, Any], Any]:
+        head, body = super().encoded(encode)
         head["http"]["add_prefix"] = True
         return head, body
 

@@ -7,26 +7,20 @@ number, a list or bytes.
 from __future__ import annotations
 
 import base64
-import binascii
 import re
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
-from urllib.parse import unquote_to_bytes
 
-from funker.protocol.arguments import value as parse_text
-from funker_runtime.codec.errors import InvalidArguments
+from funker.protocol import arguments
+from funker_runtime.codec.data_urls import decode_data_url
 
 Schema = dict[str, Any]
 
-#: Matches the head of a data URL: base64 with any media type, or else with an explicit one.
-_DATA_URL_HEAD = re.compile(r"data:[^,\s]*(?P<base64>;base64),|data:[\w.+-]+/[^,\s]+,")
 #: The formats of `bytes` and of pydantic's `Base64Bytes`.
 BYTES_FORMATS = ("binary", "base64", "base64url")
 #: A private keyword of an object's schema. It maps the name under which a Python caller sends a
 #: model's field to the path from which the model reads it, if they differ.
 SENT_AS = "x-sent-as"
-#: How many items of each array are searched for unknown fields in a result.
-_MAX_SAMPLED_ITEMS = 20
 #: The head of the data URL in which Python callers send `bytes`.
 _PYTHON_BYTES_HEAD = "data:application/octet-stream;base64,"
 _is_base64 = re.compile(rb"(?:[\w+/-]{4})*(?:[\w+/-]{2}==|[\w+/-]{3}=)?").fullmatch
@@ -96,7 +90,7 @@ class Schemas:
         """Return a list or an object for its JSON text, unless the schema allows text."""
         types = {option.get("type") for option in self.options(schema)}
         is_container = isinstance(value, str) and types <= {"array", "object"}
-        return parse_text(value) if is_container else value
+        return arguments.value(value) if is_container else value
 
     def unknown_fields(self, value: Any, schema: Schema, path: str = "") -> list[str]:
         """Return the paths of the fields that the schema lacks. In a union, the fewest count."""
@@ -114,7 +108,7 @@ class Schemas:
     ) -> list[str]:
         unknown = []
         if isinstance(value, list):
-            for index, item in enumerate(value[:_MAX_SAMPLED_ITEMS]):
+            for index, item in enumerate(value):
                 unknown += self.unknown_fields(item, _item_schema(option, index), path)
             return [*dict.fromkeys(unknown)]
         is_closed = "properties" in option and not option.get("additionalProperties")
@@ -133,11 +127,11 @@ class Schemas:
         options = self.options(schema)
         value = rewrite(value, options)
         for option in options:
-            if isinstance(value, list) and option.get("type") == "array":
-                value = [
+            if isinstance(value, list | tuple) and option.get("type") == "array":
+                value = type(value)(
                     self._rewritten(item, _item_schema(option, index), rewrite)
                     for index, item in enumerate(value)
-                ]
+                )
             elif isinstance(value, dict) and option.get("type") == "object":
                 value = {
                     name: self._rewritten(item, field_schema(option, name), rewrite)
@@ -194,23 +188,6 @@ def field_schema(schema: Schema, name: str) -> Schema:
     return field if isinstance(field, dict) else {}
 
 
-def decode_data_url(text: str) -> bytes | str:
-    """Return the bytes of a data URL. Any other text is returned unchanged.
-
-    Raises `InvalidArguments` for invalid base64.
-    """
-    if (head := _DATA_URL_HEAD.match(text)) is None:
-        return text
-    data = unquote_to_bytes(text[head.end() :].encode(errors="replace"))
-    if not head["base64"]:
-        return data
-    digits = b"".join(data.split()).rstrip(b"=")
-    try:
-        return binascii.a2b_base64(digits + b"=" * (-len(digits) % 4), strict_mode=True)
-    except binascii.Error:
-        raise InvalidArguments("a data URL isn't valid base64") from None
-
-
 def _item_schema(array: Schema, index: int) -> Schema:
     leading = array.get("prefixItems", ())
     item = leading[index] if index < len(leading) else array.get("items")
@@ -228,4 +205,5 @@ def _from_one_text(text: Any, options: Sequence[Schema]) -> Any:
         choices = option.get("enum", [option["const"]] if "const" in option else None)
         if text in choices if choices is not None else _is_text(option):
             return text
-    return parse_text(text)
+    is_number = any(option.get("type") in ("number", "integer") for option in options)
+    return arguments.json_or_text(text) if is_number else arguments.value(text)

@@ -1,4 +1,4 @@
-"""Prints the JSON schemas of a typed handler: `python -m … FILE MODULE:NAME [result]`.
+"""Prints the JSON schemas of a typed handler: `python -m … FILE MODULE:NAME`.
 
 A deploy runs this before the function has its secrets and its network. So only those statements
 of the handler's module run that the handler's signature depends on. A database connection or an
@@ -23,24 +23,23 @@ from funker_runtime.sdk.validation.by_schema import published
 _ERRORS = (Exception, SystemExit)
 
 
-def report_of(file: Path, handler: str, *, has_typed_result: bool) -> dict[str, Any]:
+def report_of(file: Path, handler: str) -> dict[str, Any]:
     """Describe `MODULE:NAME`, which `file` defines. Raises what its parameters' code raises.
 
-    The report has `schema`, and with a typed result `result_kind` and `result_schema`, or else
-    `result_error`. `inexact` is the error of a statement that might have changed a schema.
+    The report has `schema`, and `result_kind` with `result_schema` or else `result_error`.
+    `inexact` is the error of a statement that might have changed a schema.
     """
     from funker_runtime.sdk.validation.result_type import ResultType
     from funker_runtime.sdk.validation.typed_parameters import TypedParameters
 
     report: dict[str, Any] = {}
     function = None
-    if has_typed_result:
-        try:
-            function = _load(file, handler, report, has_result=True)
-            result = ResultType(function)
-            report |= {"result_kind": result.kind, "result_schema": result.schema}
-        except _ERRORS as error:
-            report["result_error"] = _text(error)
+    try:
+        function = _load(file, handler, report, has_result=True)
+        result = ResultType(function)
+        report |= {"result_kind": result.kind, "result_schema": result.schema}
+    except _ERRORS as error:
+        report["result_error"] = _text(error)
     function = function or _load(file, handler, report, has_result=False)
     return report | {"schema": published(TypedParameters(function).schema)}
 
@@ -112,12 +111,12 @@ def _text(error: BaseException) -> str:
 
 def main() -> None:
     """Print one line of JSON: the report, or else `error`."""
-    file, handler, *options = sys.argv[1:]
+    file, handler = sys.argv[1:]
     sys.path.insert(0, str(Path.cwd()))
     sys.path.append(str(Path.cwd() / "src"))
     try:
         with contextlib.redirect_stdout(sys.stderr):
-            report = report_of(Path(file), handler, has_typed_result="result" in options)
+            report = report_of(Path(file), handler)
     except _ERRORS as error:
         report = {"error": _text(error)}
     sys.stdout.write(f"\n{json.dumps(report)}\n")

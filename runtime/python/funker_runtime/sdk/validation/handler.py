@@ -4,16 +4,14 @@ from __future__ import annotations
 
 import contextlib
 import copy
-import io
 import json
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from typing import Any
 
-from funker.protocol.arguments import form_fields
 from funker.protocol.messages import BYTES, JSON, media_type
-from funker_runtime.codec.arguments import FORM, decode_arguments, is_multipart
+from funker_runtime.codec.arguments import FORM, decode_body, is_multipart, query_beside
 from funker_runtime.codec.caller_errors import accepts_http_exceptions, as_caller_error
-from funker_runtime.codec.errors import BadBody, InvalidArguments
+from funker_runtime.codec.errors import InvalidArguments
 from funker_runtime.codec.json_body import is_json
 from funker_runtime.codec.multipart import as_file
 from funker_runtime.codec.parameters import unwrapped
@@ -23,7 +21,7 @@ from funker_runtime.sdk.declaration import Declaration
 from funker_runtime.sdk.http import Request, is_from_gateway
 from funker_runtime.sdk.validation import mislabelled
 from funker_runtime.sdk.validation.by_schema import BYTES_FORMATS, SENT_AS, field_schema
-from funker_runtime.sdk.validation.result_type import ResultType, unenforced_result_type
+from funker_runtime.sdk.validation.result_type import ResultType
 from funker_runtime.sdk.validation.typed_parameters import TypedParameters
 
 
@@ -46,26 +44,18 @@ class TypedHandler(CallableHandler):
         code = inner.__code__
         first = is_bound + declaration.bound_count
         self._positional_only = code.co_varnames[first : code.co_posonlyargcount]
-        self._has_typed_result = declaration.has_typed_result
-        #: Without `result=True`, the type is only compared with results, until one has more fields.
-        self._result_type = (ResultType if self._has_typed_result else unenforced_result_type)(
-            self.function
-        )
+        self._result_type = ResultType(self.function)
 
     def reads_stream(self, content_type: str) -> bool:
         return bool(self._parameters.file) and not is_multipart(content_type)
 
     def handle(self, call: Mapping[str, Any], body: bytes) -> EncodedResult:
-        undeclared: list[str] = []
         with self._caller_errors():
-            result = to_result(self._checked(self.run(call, body), undeclared), call)
-        return self._with_warning(result, undeclared)
+            return to_result(self._checked(self.run(call, body)), call)
 
     async def handle_async(self, call: Mapping[str, Any], body: bytes) -> EncodedResult:
-        undeclared: list[str] = []
         with self._caller_errors():
-            result = await to_result_async(self._checked(self.run(call, body), undeclared), call)
-        return self._with_warning(result, undeclared)
+            return await to_result_async(self._checked(self.run(call, body)), call)
 
     def run(self, call: Mapping[str, Any], body: bytes) -> Any:
         arguments = self._parameters.validator.validate(self._arguments(call, body))
@@ -76,8 +66,8 @@ class TypedHandler(CallableHandler):
 
     @contextlib.contextmanager
     def _caller_errors(self) -> Iterator[None]:
-        """With `result=True`, raise a `CallerError` in place of an `HTTPException`."""
-        token = accepts_http_exceptions.set(self._has_typed_result)
+        """Raise a `CallerError` in place of an `HTTPException`."""
+        token = accepts_http_exceptions.set(True)
         try:
             yield
         except Exception as error:
@@ -87,28 +77,14 @@ class TypedHandler(CallableHandler):
         finally:
             accepts_http_exceptions.reset(token)
 
-    def _checked(self, returned: Any, undeclared: list[str]) -> Any:
-        if (result_type := self._result_type) is None:
-            return returned
+    def _checked(self, returned: Any) -> Any:
         if hasattr(returned, "__await__"):
-            return self._checked_async(returned, undeclared)
-        if self._has_typed_result:
-            return result_type.filtered(returned)
-        return result_type.watched(returned, undeclared)
+            return self._checked_async(returned)
+        return self._result_type.filtered(returned)
 
-    async def _checked_async(self, returned: Awaitable[Any], undeclared: list[str]) -> Any:
-        # The event loop of a startup hook has an older context.
-        accepts_http_exceptions.set(self._has_typed_result)
-        return self._checked(await returned, undeclared)
-
-    def _with_warning(self, result: EncodedResult, undeclared: list[str]) -> EncodedResult:
-        if self._has_typed_result or (result_type := self._result_type) is None:
-            return result
-        if not (warning := result_type.warning(result, undeclared)):
-            return result
-        self._result_type = None
-        head, body = result
-        return head | {"warning": warning}, body
+    async def _checked_async(self, returned: Awaitable[Any]) -> Any:
+        accepts_http_exceptions.set(True)  # the event loop of a startup hook has an older context
+        return self._checked(await returned)
 
     def _arguments(self, call: Mapping[str, Any], body: bytes) -> dict[str, Any]:
         """Return the call's arguments by name, ready for validation."""
@@ -117,11 +93,11 @@ class TypedHandler(CallableHandler):
             return {}
         value = self._named_beside_files(call, body) if parameters.files else None
         if value is None:
-            value = decode_arguments(call, body, parameters)
+            value = decode_body(call, body, parameters)
             self._refuse_mislabelled(call, body, value)
         arguments = self._by_name(call, value)
-        if (http := call.get("http")) and http["query"] and (body or parameters.files):
-            arguments = parameters.with_query(arguments, _query_fields(http["query"]))
+        if query := query_beside(call, body, parameters):
+            arguments = parameters.with_query(arguments, query)
         if self._takes_request and not parameters.takes_kwargs:  # it has the others in `request`
             arguments = {name: arguments[name] for name in parameters.names if name in arguments}
         if self._has_bytes:
@@ -162,7 +138,7 @@ class TypedHandler(CallableHandler):
         if body_type not in (JSON, FORM):
             return None
         try:
-            fields = decode_arguments(call, body, self._named_parameters)
+            fields = decode_body(call, body, self._named_parameters)
         except ValueError:
             return None
         if not isinstance(fields, dict) or fields.keys().isdisjoint(parameters.names):
@@ -199,11 +175,4 @@ class TypedHandler(CallableHandler):
             raise InvalidArguments(f"invalid arguments: {name}: {error.message}") from None
         if name not in parameters.files or hasattr(value, "read"):
             return value
-        return io.BytesIO(value) if isinstance(value, bytes) else as_file(value)
-
-
-def _query_fields(query: str) -> list[tuple[str, str]]:
-    try:
-        return form_fields(query)
-    except ValueError as error:
-        raise BadBody(str(error)) from None
+        return as_file(value)

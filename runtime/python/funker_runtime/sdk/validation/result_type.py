@@ -8,23 +8,21 @@ import operator
 import sys
 import types
 import typing
-import warnings
 from collections import abc
 from collections.abc import AsyncIterator, Callable, Container, Iterator, Mapping
 from typing import Any
 
 from pydantic import PydanticUserError, TypeAdapter, ValidationError
+from pydantic_core import to_jsonable_python
 
-from funker.protocol.messages import JSON
-from funker.util import fast_json, json_values
+from funker.protocol.response import Response
+from funker.util import json_values, standard_types
 from funker_runtime.codec.annotations import is_file, is_text, raw_annotations
 from funker_runtime.codec.errors import InvalidResult, UnsupportedSignature
 from funker_runtime.codec.parameters import unwrapped
-from funker_runtime.codec.results import BYTES_LIKE, EncodedResult
-from funker_runtime.sdk.http import Response
-from funker_runtime.sdk.validation.by_schema import Schema, Schemas
+from funker_runtime.codec.results import BYTES_LIKE
+from funker_runtime.sdk.validation.by_schema import Schema
 from funker_runtime.sdk.validation.validator import (
-    MAX_REPORTED_ERRORS,
     SchemaGenerator,
     describe_errors,
     resolve_annotation,
@@ -91,48 +89,6 @@ class ResultType:
             return _mapped(iter(result), self._item.filtered)
         raise InvalidResult("invalid result: the annotation declares a stream or a file")
 
-    @property
-    def has_fields(self) -> bool:
-        """Whether the annotation names the fields of an object."""
-        return any("$defs" in declared.schema for declared in (self._value, self._item) if declared)
-
-    def watched(self, result: Any, undeclared: list[str]) -> Any:
-        """Return the result. A stream adds the undeclared fields of its first item to the list."""
-        if (declared := self._item) is None or not _is_stream(result) or _is_open_file(result):
-            return result
-        is_first = True
-
-        def watch(item: Any) -> Any:
-            nonlocal is_first
-            if is_first and not isinstance(item, (str, *BYTES_LIKE)):
-                is_first = False
-                try:
-                    item = json_values.to_json_value(item)
-                except (TypeError, ValueError, RecursionError):
-                    return item  # the encoder reports it
-                undeclared.extend(declared.undeclared_fields(item))
-                return json_values.AsJson(item)
-            return item
-
-        return _mapped(result, watch)
-
-    def warning(self, result: EncodedResult, undeclared: list[str]) -> str:
-        """Return the warning for an unfiltered result with undeclared fields, or else ""."""
-        head, body = result
-        is_success = head.get("http", {"status": 200})["status"] < 300
-        if self._value and is_success and head["content_type"] == JSON and body[:1] in (b"{", b"["):
-            try:
-                undeclared = undeclared or self._value.undeclared_fields(fast_json.loads(body))
-            except (ValueError, RecursionError):  # a body that the handler has encoded itself
-                return ""
-        if not undeclared:
-            return ""
-        return (
-            f"{self._function_name} has returned fields that its return annotation lacks, and its "
-            f"caller got them: {', '.join(undeclared[:MAX_REPORTED_ERRORS])}. "
-            "Filter them out with `@funker.typed(result=True)`"
-        )
-
     def _describe(self) -> tuple[str, Schema]:
         kinds = {"bytes"} if self._takes_files else set()
         if self._value:
@@ -155,7 +111,6 @@ class _Type:
             [("", "serialization", self._adapter)], schema_generator=SchemaGenerator
         )
         self.schema: Schema = {**roots["", "serialization"], **definitions}
-        self._schemas = Schemas(self.schema)
         members = [*_members(annotation)]
         self._takes_bytes = any(map(_is_bytes, members))
         #: `text`, `bytes` or `json`. Empty if that depends on the value.
@@ -181,38 +136,39 @@ class _Type:
         # was assigned a wrong type. Its message would quote the value.
         dump = functools.partial(self._adapter.dump_python, value, by_alias=True, warnings="error")
         try:
-            fields = self._dumped(dump)
+            fields = json_values.pydantic_fields(dump, self._adapter.core_schema)
+        except json_values.BinaryBesideSerializer as error:
+            raise InvalidResult(f"invalid result: {error}") from None
         except ValueError:
             problem = "a field of a model has a value of the wrong type, or its serializer fails"
             raise InvalidResult(f"invalid result: {problem}") from None
+        fields = _with_standard_types(fields, value)
         return json_values.AsJson(fields) if isinstance(fields, str) else fields
 
-    def _dumped(self, dump: Callable[..., Any]) -> Any:
-        try:
-            return json_values.with_exact_values(dump(mode="json"), dump, keeps_nan=True)
-        except ValueError:  # the JSON mode refuses `bytes` that aren't UTF-8
-            fields = dump()
-        # A serializer with an `info` argument can depend on the mode, too.
-        serializers = json_values.own_serializers(self._adapter.core_schema)
-        if any(json_values.is_json_only(each) or each.get("info_arg") for each in serializers):
-            raise InvalidResult(f"invalid result: {json_values.BINARY_BESIDE_SERIALIZER}")
-        return json_values.with_text_for_bytes(fields)
 
-    def undeclared_fields(self, value: Any) -> list[str]:
-        return self._schemas.unknown_fields(value, self.schema)
+def _with_standard_types(fields: Any, value: Any) -> Any:
+    """Return pydantic's JSON `fields`, with the standard types of `value` outside of its models."""
+    if isinstance(value, dict | list | tuple | set | frozenset):
+        is_dict = isinstance(value, dict)
+        if not isinstance(fields, dict if is_dict else list) or len(fields) != len(value):
+            return fields  # a serializer has changed the structure
+        if isinstance(value, dict) and isinstance(fields, dict):
+            keys = map(_restored_key, fields, value)
+            return dict(
+                zip(keys, map(_with_standard_types, fields.values(), value.values()), strict=True)
+            )
+        items = [*map(_with_standard_types, fields, value)]
+        if isinstance(value, list | tuple):
+            return tuple(items) if isinstance(value, tuple) else items
+        return value if items == [*value] else items
+    is_standard = type(fields) is str and type(value) is not str and standard_types.to_text(value)
+    # A serializer of the handler's own may have masked the value.
+    return value if is_standard and fields == to_jsonable_python(value) else fields
 
 
-def unenforced_result_type(function: Any) -> ResultType | None:
-    """Return the result's type if a result can have fields that it lacks. Never raises."""
-    annotation = raw_annotations(unwrapped(function)[0]).get("return")
-    if any(annotation is plain for plain in (None, str, bytes, int, float, bool, dict, list)):
-        return None
-    try:
-        with warnings.catch_warnings(action="ignore"):
-            result_type = ResultType(function)
-    except Exception:  # noqa: BLE001 - without the option, any annotation is allowed
-        return None
-    return result_type if result_type.has_fields else None
+def _restored_key(name: str, key: Any) -> Any:
+    is_unchanged = type(key) is not str and name in to_jsonable_python({key: None})
+    return key if is_unchanged else name
 
 
 def _without_values(details: Mapping[str, Any], names: Container[str]) -> Mapping[str, Any]:

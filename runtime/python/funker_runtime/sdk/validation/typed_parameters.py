@@ -20,7 +20,12 @@ class TypedParameters(Parameters):
     ) -> None:
         declaration = declaration or Declaration(function)
         super().__init__(declaration.function)
-        self.plain_types = {}  # pydantic converts the arguments
+        # pydantic converts the arguments, but text from a command line must stay text.
+        self.plain_types = {
+            name: plain
+            for name, plain in self.plain_types.items()
+            if (plain.items or plain).cls is str
+        }
         supplied = {*self.names[: declaration.bound_count], *declaration.bound_names}
         self.files = tuple(name for name in self.files if name not in supplied)
         self.takes_kwargs = self.takes_kwargs or declaration.is_opaque
@@ -61,11 +66,10 @@ class TypedParameters(Parameters):
     def accepts_fields(self, fields: Collection[str]) -> bool:  # noqa: ARG002
         return True  # a form without the file is refused, instead of becoming the file
 
-    def with_query(self, arguments: dict[str, Any], query: list[tuple[str, str]]) -> dict[str, Any]:
-        """Return a body's arguments, with those that only the query has."""
+    def with_query(self, value: dict[str, Any], query: list[tuple[str, str]]) -> dict[str, Any]:
         known_names = {*self.names, *self._model_schema.get("properties", ())}
         added = self.from_fields(field for field in query if field[0] in known_names)
-        merged = added | arguments
+        merged = added | value
         if isinstance(added.get(self.model), dict) and isinstance(merged[self.model], dict):
             merged[self.model] = added[self.model] | merged[self.model]
         return merged

@@ -87,7 +87,7 @@ def test_choices_that_are_added_later_are_in_the_schema(tmp_path, code):
     (tmp_path / "registry.py").write_text(REGISTRY)
     (tmp_path / "plugin.py").write_text("import registry\nregistry.register('b')")
     report = describe(tmp_path, f"{code}\n{CHOICES}")
-    assert report.keys() == {"schema"}
+    assert report.keys() == {"schema", "result_kind", "result_schema"}
     assert report["schema"]["properties"]["x"]["enum"] == ["a", "b"]
 
 
@@ -99,13 +99,13 @@ def test_choices_that_need_the_network_are_reported(tmp_path):
 
 def test_a_typed_result_has_a_schema_with_the_name_of_its_model(tmp_path):
     code = "from models import Place\ndef handle() -> Place: ..."
-    report = describe(tmp_path, code, "handler.py", "handler:handle", "result")
+    report = describe(tmp_path, code, "handler.py", "handler:handle")
     assert (report["result_kind"], report["result_schema"]["$ref"]) == ("json", "#/$defs/Place")
     assert report["result_schema"]["$defs"]["Place"]["required"] == ["city"]
 
 
 def test_the_arguments_have_a_schema_even_if_the_result_has_none(tmp_path):
     code = "def handle(x: int) -> not_installed.Result: ..."
-    report = describe(tmp_path, code, "handler.py", "handler:handle", "result")
+    report = describe(tmp_path, code, "handler.py", "handler:handle")
     assert report["schema"]["required"] == ["x"]
     assert "not_installed" in report["result_error"]

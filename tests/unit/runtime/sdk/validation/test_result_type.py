@@ -1,4 +1,4 @@
-"""With `result=True`, a caller gets what the return annotation declares, and nothing else."""
+"""The caller of a typed handler gets what the return annotation declares, and no more."""
 
 import dataclasses
 import datetime
@@ -8,11 +8,19 @@ import json
 import sqlite3
 import types
 from collections.abc import AsyncIterator, Iterable, Iterator
+from decimal import Decimal
 from typing import Annotated, Any, BinaryIO, Literal
 
 import numpy as np
 import pytest
-from pydantic import AfterValidator, Base64Bytes, BaseModel, Field, field_serializer
+from pydantic import (
+    AfterValidator,
+    Base64Bytes,
+    BaseModel,
+    Field,
+    PlainSerializer,
+    field_serializer,
+)
 from starlette.exceptions import HTTPException
 from starlette.responses import JSONResponse, RedirectResponse, StreamingResponse
 from typing_extensions import TypedDict
@@ -128,28 +136,32 @@ LEAKS = [
     ],
 )
 def test_the_result_has_only_the_declared_fields(annotation, value, expected):
-    head, body = run(funker.typed(result=True)(returning(annotation, value)))
-    assert (json.loads(body), "warning" in head) == (expected, False)
+    assert json.loads(run(funker.typed(returning(annotation, value)))[1]) == expected
 
 
-@pytest.mark.parametrize(("annotation", "value", "declared"), LEAKS)
-def test_without_the_option_the_result_is_unchanged_and_warned_about_once(
-    annotation, value, declared
+@pytest.mark.parametrize(
+    ("annotation", "value", "expected"),
+    [
+        (Decimal, "1.10", Decimal("1.10")),
+        (tuple[int, datetime.date], ["1", "2030-01-02"], (1, datetime.date(2030, 1, 2))),
+        (dict[int, Member], {17: STORED}, {17: ADA}),
+        (dict[str, set[bytes]], {"a": {b"\xff"}}, {"a": {b"\xff"}}),
+        (list[bytes], [b"text"], [b"text"]),
+        (list[Annotated[Decimal, PlainSerializer(lambda _: "***")]], [Decimal(1)], ["***"]),
+        (Annotated[list[Decimal], PlainSerializer(lambda _: "***")], [Decimal(1)], "***"),
+    ],
+)
+def test_a_result_keeps_its_standard_types_unless_a_serializer_masks_them(
+    annotation, value, expected
 ):
-    handler = prepare_handler(funker.typed(returning(annotation, value)))
-    (first, body), (second, _) = (invoke(handler, {"content_type": JSON}, b"{}") for _ in "12")
-    assert b"s3cret" in body
-    assert "secret. Filter them out with `@funker.typed(result=True)`" in first["warning"]
-    assert "s3cret" not in first["warning"]
-    assert "warning" not in second
-    assert "warning" not in run(funker.typed(returning(annotation, declared)))[0]
+    with funker.testing.functions(f=funker.typed(returning(annotation, value))):
+        assert repr(funker.call("f")) == repr(expected)
 
 
 @pytest.mark.parametrize("annotation", [sqlite3.Connection, "Missing", np.ndarray])
-def test_only_the_option_needs_a_usable_annotation(annotation):
-    assert run(funker.typed(returning(annotation, 1)))[1] == b"1"
+def test_an_annotation_that_cannot_be_applied_is_refused(annotation):
     with pytest.raises(UnsupportedSignature, match=r"validate the result|annotation of return"):
-        prepare_handler(funker.typed(returning(annotation, 1), result=True))
+        prepare_handler(funker.typed(returning(annotation, 1)))
 
 
 @pytest.mark.parametrize(
@@ -170,7 +182,7 @@ def test_only_the_option_needs_a_usable_annotation(annotation):
 )
 def test_an_invalid_result_is_the_functions_failure(annotation, value, problem):
     with pytest.raises(InvalidResult, match=problem) as caught:
-        run(funker.typed(result=True)(returning(annotation, value)))
+        run(funker.typed(returning(annotation, value)))
     report = describe(caught.value)
     assert (report["permanent"], "code" in report, "s3cret" in str(report)) == (True, False, False)
 
@@ -192,16 +204,15 @@ def test_an_invalid_result_is_the_functions_failure(annotation, value, problem):
     ],
 )
 def test_the_content_type_is_the_described_one(annotation, value, kind, content_type, body):
-    handler = funker.typed(result=True)(returning(annotation, value))
+    handler = funker.typed(returning(annotation, value))
     head, sent = run(handler)
     assert (ResultType(handler).kind, head["content_type"], sent) == (kind, content_type, body)
 
 
-@pytest.mark.parametrize("has_option", [True, False])
-def test_no_content_of_a_bytes_field_turns_a_mask_off(has_option):
+def test_no_content_of_a_bytes_field_turns_a_mask_off():
     def sent(photo):
         card = Card(number="s3cret", photo=photo)
-        return json.loads(run(funker.typed(returning(Card, card), result=has_option))[1])
+        return json.loads(run(funker.typed(returning(Card, card)))[1])
 
     assert sent(b"text")["number"] == sent(b"data:,a")["number"] == "****"
     assert sent(b"data:,a")["photo"].endswith(";base64,ZGF0YTosYQ==")
@@ -210,14 +221,14 @@ def test_no_content_of_a_bytes_field_turns_a_mask_off(has_option):
 
 
 def test_base64_beside_binary_data_is_encoded_once():
-    _, body = run(funker.typed(returning(Signed, Signed()), result=True))
+    _, body = run(funker.typed(returning(Signed, Signed())))
     assert json.loads(body)["signature"] == "aGk="
 
 
 @pytest.mark.parametrize("annotation", [Team, JSONResponse, Any])
 def test_a_response_of_starlette_keeps_its_status_headers_and_body(annotation):
     def sent(response):
-        return run(funker.typed(returning(annotation, lambda: response), result=True))
+        return run(funker.typed(returning(annotation, lambda: response)))
 
     head, body = sent(JSONResponse({"a": 1}, status_code=402))
     assert (head["http"]["status"], head["content_type"], body) == (402, JSON, b'{"a":1}')
@@ -244,10 +255,10 @@ def raising(error, handler_kind):
 
 
 @pytest.mark.parametrize("handler_kind", ["plain", "async", "stream", "step"])
-def test_an_http_exception_is_a_caller_error_only_with_the_option(handler_kind):
+def test_an_http_exception_is_a_caller_error_only_in_a_typed_handler(handler_kind):
     error = HTTPException(409, "taken", headers={"X-Id": "7"})
-    with_option = funker.typed(result=True)(raising(error, handler_kind))
-    with funker.testing.functions(new=with_option, old=funker.typed(raising(error, handler_kind))):
+    typed = funker.typed(raising(error, handler_kind))
+    with funker.testing.functions(new=typed, old=raising(error, handler_kind)):
         with pytest.raises(funker.CallerError, match=r"^taken$") as caught:
             funker.call("new")
         assert (caught.value.status, [*map(tuple, caught.value.headers)]) == (409, [("X-Id", "7")])
@@ -258,7 +269,7 @@ def test_an_http_exception_is_a_caller_error_only_with_the_option(handler_kind):
 
 def test_an_http_exception_of_the_server_stays_a_failure():
     with pytest.raises(HTTPException):
-        run(funker.typed(result=True)(raising(HTTPException(503), "plain")))
+        run(funker.typed(raising(HTTPException(503), "plain")))
 
 
 def careless(function):
@@ -285,7 +296,7 @@ def copy_of(function):
     [careless, lambda f: functools.partial(f, "db"), lambda f: functools.partial(f, database="db")],
 )
 def test_a_wrapper_without_wraps_leaves_conversion_and_filtering_on(wrap, is_outermost):
-    typed = funker.typed(result=True)
+    typed = funker.typed
     function = copy_of(plan)
     handler = typed(wrap(function)) if is_outermost else wrap(typed(function))
     function.__globals__["plan"] = handler
@@ -296,8 +307,8 @@ def test_a_wrapper_without_wraps_leaves_conversion_and_filtering_on(wrap, is_out
             funker.call("f", day="soon")
 
 
-def test_a_wrapper_that_would_hide_the_option_is_refused():
-    function = funker.typed(result=True)(copy_of(plan))
+def test_a_wrapper_that_would_hide_the_decorator_is_refused():
+    function = funker.typed(copy_of(plan))
 
     def wrapper(day):
         return function("db", day)

@@ -294,7 +294,7 @@ def test_a_job_in_a_test_gets_converted_arguments():
     def handle(day: datetime.date):
         return {"next": funker.step("add", lambda: day + datetime.timedelta(1))}
 
-    assert funker.testing.job(handle, day=DAY).value == {"next": "2030-01-03"}
+    assert funker.testing.job(handle, day=DAY).value == {"next": DAY + datetime.timedelta(1)}
     with pytest.raises(funker.BadRequest, match="day: Input should be a valid date"):
         funker.testing.job(handle, day="soon")
 

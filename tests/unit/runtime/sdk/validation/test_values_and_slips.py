@@ -21,7 +21,8 @@ from pydantic.alias_generators import to_camel
 import funker
 import funker.testing
 from funker.protocol.messages import BYTES, JSON, TEXT
-from funker.util.json_values import dumps, to_json_value
+from funker.protocol.values import split
+from funker.util.json_values import to_json_value
 from funker_runtime.codec.arguments import FORM
 from funker_runtime.codec.error_report import describe
 from funker_runtime.codec.errors import InvalidArguments
@@ -134,9 +135,9 @@ def receive(annotation, value, way):
                 funker.function("f")(value) if way == "whole" else funker.call("f", x=value)
     elif way == "tool":
         call = {"content_type": JSON, "is_tool": True}
-        invoke(prepare_handler(funker.typed(handle)), call, dumps({"x": value}))
+        invoke(prepare_handler(funker.typed(handle)), call, split({"x": value})[0])
     elif way == "json":
-        run(handle, dumps({"x": value}), query="")
+        run(handle, split({"x": value})[0], query="")
     else:
         text = to_json_value(value)
         text = text if isinstance(text, str) else json.dumps(text)
@@ -162,7 +163,7 @@ def result_of(annotation, value, *, is_typed):
         return value
 
     handle.__annotations__["return"] = annotation
-    with funker.testing.functions(f=funker.typed(handle, result=is_typed)):
+    with funker.testing.functions(f=funker.typed(handle) if is_typed else handle):
         return funker.call("f")
 
 
@@ -328,7 +329,7 @@ def refund(request, cents: int, dry_run: bool = False, tags: list[str] | None = 
 
 def call_tool(handler, arguments):
     call = {"content_type": JSON, "is_tool": True}
-    return invoke(prepare_handler(funker.typed(handler)), call, dumps(arguments))[1].decode()
+    return invoke(prepare_handler(funker.typed(handler)), call, split(arguments)[0])[1].decode()
 
 
 @pytest.mark.parametrize(

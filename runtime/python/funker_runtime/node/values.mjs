@@ -1,0 +1,33 @@
+/** Replacers for `JSON.stringify` that refuse the values that it would silently change. */
+
+/**
+ * For results and the inputs of child jobs. An instance of a class travels as its properties, or as
+ * what its `toJSON` returns, as a model does in Python. An `undefined` property is left out.
+ * @throws {TypeError}
+ */
+export function sendable(key, value) {
+  const type = typeof value
+  if (type === 'number' && !Number.isFinite(value)) throw new TypeError(`${value} is not valid JSON`)
+  if (type === 'function' || type === 'symbol') refuse(key, value)
+  if (type === 'object') {
+    const original = this[key]
+    // Built-in classes such as `Map`, `Error` and `Response` keep their content out of properties.
+    const isOpaque = value !== null && !Array.isArray(value) && Object.prototype.toString.call(value) !== '[object Object]'
+    if (isOpaque || ArrayBuffer.isView(original) || (value === null && original instanceof Date)) refuse(key, original)
+  }
+  return value
+}
+
+/** For the results of steps, which the same code reads again: only plain objects and arrays. */
+export function restorable(key, value) {
+  const original = this[key]
+  const isObject = typeof original === 'object' && original !== null
+  if (isObject && (original !== value || ![Object.prototype, Array.prototype, null].includes(Object.getPrototypeOf(original)))) {
+    refuse(key, original)
+  }
+  return sendable.call(this, key, value)
+}
+
+function refuse(key, value) {
+  throw new TypeError(`JSON can't restore the ${value.constructor?.name || 'object'}${key && ` at '${key}'`}`)
+}
