@@ -673,6 +673,7 @@ class Query(Message, kind="QUERY"):
     - `metrics`: counters and histograms by function
     - `function`: what the name `function` resolves to for the sender, or for the service `id`
     - `key`: whether the router accepts the public key `id`, or the key may still have a bypass
+    - `home`: whether a replica of `function` may load on the node `id` (`protocol.home_check`)
 
     Gateways also query `upstreams` and `probes` (`funker.protocol.upstreams`), and request a
     `lease` with a new `id` for calls of `function` (`funker.telemetry.leased_calls`).

@@ -279,6 +279,55 @@ def test_a_failed_move_leaves_the_home_and_can_be_repeated(lab, trouble, cause):
         assert until(lambda: lab.numbers(name)) == ["1"]
 
 
+STACK = """
+version: "3.8"
+services:
+  app:
+    image: {image}
+    environment: {{FUNKER_ISOLATION: none, FUNKER_FUNCTION: "{{{{.Service.Name}}}}"}}
+    user: root
+    networks: [funker]
+    secrets: [funker-client-key]
+    volumes: ["data:/data"]
+    deploy:
+      labels: {{funker.function: "true", funker.http.public: "true"}}
+      endpoint_mode: dnsrr
+      placement: {{constraints: ["{constraint}"]}}
+volumes: {{data: {{}}}}
+networks: {{funker: {{external: true}}}}
+secrets: {{funker-client-key: {{external: true}}}}
+"""
+
+
+def test_a_stacks_function_loads_only_while_its_file_confines_it_to_its_home(lab):
+    image = lab.funker.ok("push", str(lab.source), "--registry", lab.cluster.registry).stdout
+
+    def deploy(constraint):
+        text = STACK.format(image=image.strip(), constraint=constraint)
+        lab.docker("node1", "stack", "deploy", "--resolve-image=never", "-c-", "shop", stdin=text)
+
+    deploy("node.hostname==node2")
+    assert until(lambda: lab.numbers("shop_app", 1)) == ["1"]
+    deploy("node.hostname!=node2")
+    until(lambda: lab.says("logs shop_app", "not loading shop_app: its volume"), "the refusal")
+    assert lab.request("shop_app", 2)[0] == 503
+    deploy("node.platform.os==linux")
+    constraint = lab.volume("shop_data")["constraint"]
+    assert lab.says("ls", f"Add the placement constraint {constraint} to its stack file")
+    placement = lab.api.inspect_service("shop_app")["Spec"]["TaskTemplate"]["Placement"]
+    assert placement["Constraints"] == ["node.platform.os==linux"]
+    deploy(constraint)
+    assert until(lambda: lab.numbers("shop_app", 3)) == ["1", "3"]
+    lab.api.remove_service("shop_app")
+
+
+def test_a_mount_with_other_options_than_its_volume_is_refused(lab):
+    with lab.app("node3") as name:
+        mount = f"--mount=source={name},target=/data,volume-opt=type=tmpfs,volume-opt=device=tmpfs"
+        assert lab.says(f"deploy {lab.source} {name} --public {mount}", "node3 has other options")
+        assert until(lambda: lab.numbers(name)) == ["1"]
+
+
 def adopt(lab, name, constraint):
     """Create an adopted service that logs its starts on a volume of the same name."""
     anchor = lab.api.inspect_service("funker_anchor")["Spec"]["TaskTemplate"]["ContainerSpec"]

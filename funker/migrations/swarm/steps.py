@@ -15,7 +15,10 @@ from funker.migrations.swarm import controller, functions, volumes
 STEPS = (
     Step(format=3, prepare=controller.label_keys),
     Step(format=3, prepare=controller.store_registry),
-    Step(format=3, prepare=volumes.record_homes, finish=volumes.remove_old_labels),
+    Step(format=3, prepare=volumes.record_homes),
+    Step(format=3, prepare=volumes.record_formerly_shared),
+    Step(format=3, finish=volumes.replace_constraints),
+    Step(format=3, finish=volumes.remove_old_labels),
     # Twice, because the old controller may deploy until it is replaced.
     Step(format=3, prepare=functions.complete_labels, finish=functions.complete_labels),
     Step(format=3, finish=functions.complete_canaries),

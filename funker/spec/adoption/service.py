@@ -17,7 +17,7 @@ class DataMount(NamedTuple):
     source: str = ""
     is_bind: bool = False
     is_read_only: bool = False
-    #: Whether a volume's driver gives all nodes the same data, as with NFS.
+    #: Whether it is a cluster volume, which the swarm itself brings to a task's node.
     is_shared: bool = False
 
     @property

@@ -17,7 +17,6 @@ from funker.spec.adoption.stack_syntax import Fields
 from funker.spec.adoption.stack_variables import is_unknown, with_names
 from funker.spec.adoption.traefik.index import LabelIndex
 from funker.spec.adoption.traefik.service_labels import ServiceLabels
-from funker.spec.attachments import is_shared_volume
 from funker.spec.labels import has_function_label
 
 #: Stands for the stack's name, which is an argument of `docker stack deploy`.
@@ -136,13 +135,12 @@ def _data_mounts(service: Fields, volumes: Fields) -> Iterator[DataMount]:
         if kind == "tmpfs":
             continue
         volume = volumes.get(source, {}) if kind != "bind" else {}
-        is_shared = is_shared_volume(volume.get("driver") or "", volume.get("driver_opts", {}))
         yield DataMount(
             target=target,
             source=_resource_name(source, volume) if source and kind != "bind" else source,
             is_bind=kind == "bind",
             is_read_only=is_read_only,
-            is_shared=is_shared or kind == "cluster",
+            is_shared=kind == "cluster",
         )
 
 

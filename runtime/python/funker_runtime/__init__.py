@@ -13,7 +13,7 @@ router_connection   the connection to the router
 leases              the leases under which gateways send calls without the router
 parent_pipe         the connection to the process that started the replica
 scratch_copy        a writable copy of the source, for replicas without a container
-storage             volumes without a container, and databases in an app's own directory
+storage             volumes and their homes, and databases in an app's own directory
 health              the readiness signal for a container's health check
 debugger            `breakpoint()` under `funker run`
 hidden_values       masks secrets in errors and output
@@ -40,6 +40,7 @@ import os
 import sys
 from typing import TYPE_CHECKING, NoReturn
 
+from funker.protocol.key_files import ROUTER_NAME
 from funker.util import open_files
 from funker_runtime import secret_variables
 from funker_runtime.handlers import lambda_environment
@@ -201,6 +202,11 @@ def _serve(loader: worker.Loader, default_name: str) -> NoReturn:
         os.environ.update(secret_variables.read(os.environ))
     except SettingError as error:  # the settings are valid, so the router learns of the failure
         loader = functools.partial(_raise_setting_error, error)
+    # Only `funker deploy` sets this variable, and its functions have constraints for their data.
+    if settings.router.startswith(ROUTER_NAME) and "FUNKER_FUNCTION_IMAGE" not in os.environ:
+        from funker_runtime.storage import home
+
+        home.require_clearance(settings.router, lambda: identity(os.environ, default_name).function)
     databases = DatabaseWatch(settings)
     # The order matters: threads, DNS lookups and the ZeroMQ import must come after the fork. The
     # last two then overlap with the worker loading the handler.

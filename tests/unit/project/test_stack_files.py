@@ -83,7 +83,7 @@ networks:
         ("${NO}:/d", [DataMount("/d", "NO", is_bind=True)]),
         ("./here:/d", [DataMount("/d", "./here", is_bind=True)]),
         (r"C:\data:/d", [DataMount("/d", r"C:\data", is_bind=True)]),
-        ("{type: volume, source: nfs, target: /d}", [DataMount("/d", "nas", is_shared=True)]),
+        ("{type: volume, source: nfs, target: /d}", [DataMount("/d", "nas")]),
         ("{type: tmpfs, target: /d}", []),
     ],
 )

@@ -46,7 +46,6 @@ from funker.spec.adoption.finding import Finding
 from funker.spec.adoption.labels import STICKY, without_adoption
 from funker.spec.adoption.service import DataMount, ServiceDescription
 from funker.spec.adoption.settings import Adoption
-from funker.spec.attachments import is_shared_volume
 from funker.spec.function import FunctionSettings
 from funker.spec.labels import PORT_LABEL
 from funker.spec.policies.call_policy import CallPolicy
@@ -137,14 +136,12 @@ def _data_mounts(container: ContainerSpec) -> Iterator[DataMount]:
     for mount in container.get("Mounts") or []:
         if (kind := mount.get("Type", "volume")) == "tmpfs":
             continue
-        driver = (mount.get("VolumeOptions") or {}).get("DriverConfig") or {}
-        is_shared = is_shared_volume(driver.get("Name", ""), driver.get("Options") or {})
         yield DataMount(
             target=mount.get("Target", ""),
             source=mount.get("Source", ""),
             is_bind=kind == "bind",
             is_read_only=bool(mount.get("ReadOnly")),
-            is_shared=is_shared or kind == "cluster",
+            is_shared=kind == "cluster",
         )
 
 

@@ -13,8 +13,6 @@ _PREFIX = "funker.no-image.v1."
 _DIGEST_CHARS = 12
 #: Followed by the key of a volume's record.
 HOME_PREFIX = "funker.home.v1."
-#: The second is for a volume, in tasks that were started up to release 0.3.0 and their services.
-_EXCLUSIONS = (f"node.labels.{_PREFIX}", "node.labels.funker.no-volume.v1.")
 
 
 def label_of(function: ServiceSpec) -> str:
@@ -32,7 +30,7 @@ def constraint_of(function: ServiceSpec) -> str:
 
 def is_exclusion(value: object) -> bool:
     """Whether the value is the constraint of any function."""
-    return isinstance(value, str) and value.startswith(_EXCLUSIONS)
+    return isinstance(value, str) and value.startswith(f"node.labels.{_PREFIX}")
 
 
 def is_automatic(value: object) -> bool:

@@ -36,7 +36,6 @@ from funker.backends.swarm.services.store import SETTINGS_LABEL, SwarmStore
 from funker.images.dockerfiles.runtime_dockerfile import unprivileged_user
 from funker.protocol.key_files import CLIENT_FILE
 from funker.spec import FunctionSpec, Secret
-from funker.spec.attachments import is_shared_volume
 
 #: The base image for users' Dockerfiles. Every engine that has built a function has it.
 RUNTIME_IMAGE = "funker-python:latest"
@@ -111,18 +110,6 @@ def check_references(engine: Engine, spec: FunctionSpec, info: EngineInfo) -> No
         _require("config", config.source, {item.name: item for item in store.items("config")})
     placement.place(spec, engine.api.nodes(), builder=str(info["Swarm"]["NodeID"]), pinned=False)
     _user_networks(engine, spec, removed_networks=())
-
-
-def without_shared_volumes(engine: Engine, volumes: Sequence[str]) -> list[str]:
-    """Omit the volumes that exist on this engine with a driver or options that share their data."""
-    if not volumes:
-        return []
-    shared = {
-        volume["Name"]
-        for volume in engine.api.volumes()["Volumes"] or ()
-        if is_shared_volume(volume["Driver"], volume["Options"] or {})
-    }
-    return [volume for volume in volumes if volume not in shared]
 
 
 def relay_image(engine: Engine, service: Service | None) -> str:

@@ -4,6 +4,7 @@ A record names the home. That node has a label, which a constraint of each funct
 the swarm enforces the rule, also without a controller, and a new home needs no new service spec.
 
 record        the stored records of volumes and moves
+driver        a volume's driver and options (pure)
 rule          which nodes get a label, and why a service has to wait (pure)
 store         reads and writes records and labels
 first_home    chooses the home of a volume without a record (pure)

@@ -11,12 +11,20 @@ from funker.backends.swarm.engine.objects import MountSpec, Node, Service, Servi
 from funker.backends.swarm.services.exclusion_label import set_home_constraints
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.placement import eligible_nodes, hostname
-from funker.backends.swarm.services.references import without_shared_volumes
 from funker.backends.swarm.services.service_reader import container_of
 from funker.backends.swarm.volumes import first_home, store
+from funker.backends.swarm.volumes.driver import Driver
 from funker.backends.swarm.volumes.keeper import Keeper
 from funker.backends.swarm.volumes.record import Home, VolumeRecord
-from funker.backends.swarm.volumes.rule import Homes, describe, governed_mounts, home_on, user_of
+from funker.backends.swarm.volumes.rule import (
+    Homes,
+    describe,
+    governed_mounts,
+    home_on,
+    is_placed_by_funker,
+    local_mounts,
+    user_of,
+)
 from funker.backends.swarm.volumes.survey import Survey
 from funker.progress_log import report_note
 from funker.spec.reserved_names import SHARED_VOLUMES
@@ -27,20 +35,23 @@ def claim(engine: Engine, spec: ServiceSpec, *, starts_now: bool = True) -> None
 
     With `starts_now`, raises `VolumeUnavailable` if its replicas would have to wait.
     """
+    survey = Survey(engine, container_of({"Spec": spec})["Image"])
+    with engine.errors():
+        _require_applicable_options(engine, spec, survey)
     homes = Homes()
     if mounts := governed_mounts(spec):
         with engine.errors():
             keeper = Keeper(engine, mounts.keys())
             keeper.settle()
-            written = [source for source in mounts if not mounts[source].get("ReadOnly")]
-            local = [mounts[source] for source in without_shared_volumes(engine, written)]
-            _record_homes(engine, spec, local, keeper)
+            written = [mount for mount in mounts.values() if not mount.get("ReadOnly")]
+            _record_homes(engine, spec, written, keeper, survey)
             store.write_labels(engine, store.load(engine), {})
         homes = store.load(engine)
-        for source in (mount["Source"] for mount in local):
+        for source in (mount["Source"] for mount in written):
             if homes.with_data(spec) and not homes.record(source, user_of(spec)):
                 raise store.unreadable_error(source)
-    set_home_constraints(spec, homes.constraints(spec))
+    if is_placed_by_funker(spec):
+        set_home_constraints(spec, homes.constraints(spec))
     if starts_now and (obstacle := homes.obstacle(spec)):
         hint = obstacle.fix or "Try again after that"
         raise VolumeUnavailable(f"{spec['Name']} can't start: {obstacle.problem}", hint=f"{hint}.")
@@ -54,11 +65,36 @@ def claimed(engine: Engine, function: Service, *, starts_now: bool = True) -> Se
     return Services(engine).existing(function["Spec"]["Name"])
 
 
+def _require_applicable_options(engine: Engine, spec: ServiceSpec, survey: Survey) -> None:
+    """Raise if a mount gets a driver or options that Docker would ignore for an existing volume."""
+    drivers = _drivers(spec)
+    if drivers and (deployed := Services(engine).named(user_of(spec))):
+        drivers = {s: d for s, d in drivers.items() if _drivers(deployed["Spec"]).get(s) != d}
+    for source, wanted in drivers.items():
+        homes = store.load(engine)
+        record = homes.record(source, user_of(spec)) if source in governed_mounts(spec) else None
+        for node in homes.allowed(spec):
+            existing = survey.volumes.get(node["ID"], {}).get(source, wanted)
+            is_used = record is None or node["ID"] in record.node_ids
+            if is_used and (difference := existing.difference(wanted)):
+                raise VolumeUnavailable(
+                    f"the volume {source} on {hostname(node)} has {difference}, and Docker "
+                    "doesn't change an existing volume",
+                    hint="Give the mount a `source` that is new, and copy the data there. Or leave "
+                    "out its driver and options, to use the volume as it is.",
+                )
+
+
+def _drivers(spec: ServiceSpec) -> dict[str, Driver]:
+    """Return the driver and options of each mount that has any, by source."""
+    drivers = {source: Driver.of_mount(mount) for source, mount in local_mounts(spec).items()}
+    return {source: driver for source, driver in drivers.items() if driver != Driver()}
+
+
 def _record_homes(
-    engine: Engine, spec: ServiceSpec, mounts: Sequence[MountSpec], keeper: Keeper
+    engine: Engine, spec: ServiceSpec, mounts: Sequence[MountSpec], keeper: Keeper, survey: Survey
 ) -> None:
     """Record the volumes that have files where those are, and then the others beside them."""
-    survey = Survey(engine, container_of({"Spec": spec})["Image"])
     homes, user = store.load(engine), user_of(spec)
     allowed = homes.allowed(spec)
     unplaced = []
@@ -89,7 +125,10 @@ def _record_homes(
         if home := _new_home(engine, spec, allowed, unplaced):
             is_saved = keeper.record(record, [home])  # or a simultaneous deploy has chosen
             if is_saved and len(homes.nodes) > 1:
-                report_note(f"the {describe(record.source)} has its home on {home.hostname}")
+                report_note(
+                    f"the {describe(record.source)} has its home on {home.hostname}. If all nodes "
+                    f"share it, add the label {SHARED_VOLUMES}=true"
+                )
 
 
 def _check_unknown(survey: Survey, source: str, nodes: Sequence[Node]) -> None:

@@ -22,6 +22,7 @@ from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.log_rotation import LOG_DRIVER
 from funker.backends.swarm.services.network import STACK_LABEL
 from funker.backends.swarm.services.service_reader import container_of, stack_of
+from funker.backends.swarm.volumes.driver import Driver
 from funker.backends.swarm.volumes.record import key_of
 
 #: The prefix of the services' names, and the name of their network.
@@ -35,9 +36,8 @@ done && exec sleep infinity"""
 
 
 def is_prunable(mount: MountSpec) -> bool:
-    """Whether it is a volume without options. A prune spares those with some."""
-    options = ((mount.get("VolumeOptions") or {}).get("DriverConfig") or {}).get("Options")
-    return not (mount.get("Type") == "bind" or options)
+    """Whether it is a volume without a driver or options. A prune spares the others."""
+    return mount.get("Type") != "bind" and Driver.of_mount(mount) == Driver()
 
 
 def is_template(source: str) -> bool:

@@ -22,8 +22,7 @@ from funker.backends.swarm.services import exclusion_label
 from funker.backends.swarm.services.components import HOLDER_LABEL, component_of, is_adopted_service
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.placement import hostname, is_down, node_state
-from funker.backends.swarm.services.references import without_shared_volumes
-from funker.backends.swarm.services.service_reader import is_function, labels_of, stack_of
+from funker.backends.swarm.services.service_reader import is_function, labels_of
 from funker.backends.swarm.services.tasks import (
     POLL_INTERVAL_S,
     crash_loop_reason,
@@ -34,11 +33,12 @@ from funker.backends.swarm.services.tasks import (
 )
 from funker.backends.swarm.stranded_tasks import StrandedTasks
 from funker.backends.swarm.volumes import first_home, holder, store
+from funker.backends.swarm.volumes.driver import Driver
 from funker.backends.swarm.volumes.record import Home, VolumeRecord
 from funker.backends.swarm.volumes.rule import (
-    ADDED_LABEL,
     Homes,
     governed_mounts,
+    is_placed_by_funker,
     local_mounts,
     user_of,
 )
@@ -98,8 +98,9 @@ class Keeper:
             anchor = self._observe()
             self._record_volumes_in_use()
             store.write_labels(self._engine, self._homes, {})
-            for function in filter(is_function, self._users):
-                self._constrain(function)
+            for user in self._users:
+                if is_placed_by_funker(user["Spec"]):
+                    self._constrain(user)
             is_settled = self._hold(anchor)
             self._check_stamps()
             if repair:
@@ -185,7 +186,7 @@ class Keeper:
             for source, mount in governed_mounts(user["Spec"]).items()
             if not (mount.get("ReadOnly") or self._homes.record(source))
         }
-        for source in without_shared_volumes(self._engine, sorted(written)):
+        for source in sorted(written):
             if (records := self._records_in_use(source))[-1].homes:
                 for record in records:
                     store.save(self._engine, record)
@@ -223,12 +224,12 @@ class Keeper:
     def _hold(self, anchor: Service | None) -> bool:
         places = {user["Spec"]["Name"]: [*self._places(user)] for user in self._users}
         sources = {mount["Source"] for own in places.values() for _, mount in own}
-        local = {*without_shared_volumes(self._engine, [*sources])} if anchor else set()
+        held = self._to_hold(sources) if anchor else set()
         wanted: dict[str, dict[str, MountSpec]] = {
             labels_of(each)[HOLDER_LABEL]: {} for each in self._holders
         }
         for node_id, mount in (place for own in places.values() for place in own):
-            if mount["Source"] in local:
+            if mount["Source"] in held:
                 wanted.setdefault(node_id, {})[mount["Source"]] = mount
         found: dict[tuple[str, str], tuple[str, str]] = {}
         problems = {id: self._hold_on(id, mounts, anchor, found) for id, mounts in wanted.items()}
@@ -237,7 +238,7 @@ class Keeper:
 
         def problem(node_id: str, source: str) -> str:
             if (node_id, source) not in found:
-                return problems[node_id] if source in local else ""
+                return problems[node_id] if source in held else ""
             if found[node_id, source][1].endswith(holder.NO_BIRTH_TIME):
                 return f"the file system of {source} doesn't show if that is replaced"
             return ""
@@ -249,6 +250,16 @@ class Keeper:
             for name, own in places.items()
         }
         return STARTING not in problems.values()
+
+    def _to_hold(self, sources: set[str]) -> set[str]:
+        """Omit the shared volumes that were created with a driver or options.
+
+        No prune takes them, and a driver may refuse other nodes while a holder has its volume.
+        """
+        homeless = {source for source in sources if not self._homes.record(source)}
+        volumes = (self._engine.api.volumes()["Volumes"] or ()) if homeless else ()
+        spared = {each["Name"] for each in volumes if Driver.of_volume(each) != Driver()}
+        return sources - (homeless & spared)
 
     def _hold_on(
         self,
@@ -330,8 +341,6 @@ def _template_problem(spec: ServiceSpec) -> str:
 
 
 def _constrained(homes: Homes, spec: ServiceSpec) -> ServiceSpec:
-    spec, constraints = copy.deepcopy(spec), homes.constraints(spec)
-    if stack_of({"Spec": spec}) and constraints - exclusion_label.home_constraints(spec):
-        spec["Labels"][ADDED_LABEL] = "true"
-    exclusion_label.set_home_constraints(spec, constraints)
+    spec = copy.deepcopy(spec)
+    exclusion_label.set_home_constraints(spec, homes.constraints(spec))
     return spec

@@ -1,5 +1,9 @@
 """Derives from the records where a service may run, and why it has to wait. Pure.
 
+- Only the label `funker.shared-volumes` exempts a volume. Its driver and options prove nothing
+  about other nodes, because Docker creates a volume on each node separately.
+- Funker writes no constraint into a stack's function or an adopted service, because their owner
+  would remove it again. They wait until their own constraints confine them to the home.
 - A home keeps its label while it is paused, or unknown as after an election.
 - On a node that is drained or down, no holder protects the volume. The swarm has given up its tasks
   anyway, so the home loses its label, and gets it back once a holder has found the same volume.
@@ -14,17 +18,20 @@ from typing import NamedTuple
 from funker.backends.swarm.engine.objects import MountSpec, Node, ServiceSpec
 from funker.backends.swarm.services.exclusion_label import HOME_PREFIX, home_constraints
 from funker.backends.swarm.services.placement import hostname, is_down, matching_nodes, node_state
-from funker.backends.swarm.services.service_reader import constraints_of, container_of
+from funker.backends.swarm.services.service_reader import (
+    constraints_of,
+    container_of,
+    is_function,
+    stack_of,
+)
 from funker.backends.swarm.volumes.record import Home, Move, VolumeRecord, constraint_for, key_of
 from funker.names.canaries import function_of_canary
 from funker.spec.adoption.finding import Finding
 from funker.spec.adoption.labels import shares_volumes
-from funker.spec.attachments import bind_holds_data, is_shared_volume
+from funker.spec.attachments import bind_holds_data
 from funker.spec.canary import is_canary
 from funker.spec.reserved_names import SHARED_VOLUMES
 
-#: Marks a stack's function whose file lacks the constraints. A stack deploy removes both.
-ADDED_LABEL = "funker.home-added"
 #: Without `unknown`, which every node is for a moment after an election.
 _AWAY = {"down": "down", "drain": "drained", "pause": "paused"}
 
@@ -33,16 +40,14 @@ Stamps = Mapping[tuple[str, str], str]
 
 
 def local_mounts(spec: ServiceSpec) -> dict[str, MountSpec]:
-    """Return the mounts whose data is on one node only, by source."""
+    """Return the mounts whose data another node may lack, by source."""
     mounts: dict[str, MountSpec] = {}
     for mount in container_of({"Spec": spec}).get("Mounts") or ():
         source = mount.get("Source", "").replace("{{.Service.Name}}", spec["Name"])
-        driver = (mount.get("VolumeOptions") or {}).get("DriverConfig") or {}
         if mount.get("Type") == "bind":
             is_local = bind_holds_data(source, read_only=False)
         else:
-            is_shared = is_shared_volume(driver.get("Name", ""), driver.get("Options") or {})
-            is_local = mount.get("Type", "volume") == "volume" and not is_shared
+            is_local = mount.get("Type", "volume") == "volume"
         if source and is_local and not (source in mounts and mount.get("ReadOnly")):
             mounts[source] = {**mount, "Source": source}
     return mounts
@@ -52,6 +57,11 @@ def governed_mounts(spec: ServiceSpec) -> dict[str, MountSpec]:
     """Like `local_mounts`, but empty for a service that is meant to use each node's own."""
     is_exempt = "Global" in spec.get("Mode", ()) or shares_volumes(spec.get("Labels") or {})
     return {} if is_exempt else local_mounts(spec)
+
+
+def is_placed_by_funker(spec: ServiceSpec) -> bool:
+    """Whether Funker writes the service's constraints."""
+    return is_function({"Spec": spec}) and not stack_of({"Spec": spec})
 
 
 def user_of(spec: ServiceSpec) -> str:
@@ -159,7 +169,35 @@ class Homes:
         return home.model_copy(update={"stamp": stamp, "is_replaced": found != stamp})
 
     def obstacle(self, spec: ServiceSpec) -> Finding | None:
-        """Return why no replica can start with its data now."""
+        """Return why no replica can start now, or none that is certain to have its data."""
+        is_in_stack = is_function({"Spec": spec}) and not is_placed_by_funker(spec)
+        return self._unavailable(spec) or (self._unconfined(spec) if is_in_stack else None)
+
+    def _unconfined(self, spec: ServiceSpec) -> Finding | None:
+        """Return how the swarm could start a stack's function without its data."""
+        mounts = governed_mounts(spec)
+        if not mounts:
+            return None
+        if self.strays(spec):
+            constraints = " and ".join(sorted(self.constraints(spec)))
+            fix = f"Add the placement constraint {constraints} to its stack file, and deploy that"
+        elif len(matching_nodes(spec["TaskTemplate"], self.nodes)) > 1 and not all(
+            mount.get("ReadOnly") or self.record(source, user_of(spec))
+            for source, mount in mounts.items()
+        ):
+            fix = "Add the placement constraint node.hostname==NODE to its stack file"
+        else:
+            return None
+        fix += f". If all nodes have the data, add the label {SHARED_VOLUMES}=true"
+        return Finding("the swarm could start it on a node without its data", fix)
+
+    def strays(self, spec: ServiceSpec) -> list[Node]:
+        """Return the nodes that the swarm could choose, although they lack the spec's data."""
+        matching, with_data = matching_nodes(spec["TaskTemplate"], self.nodes), self.with_data(spec)
+        # If its owner has ruled the home out, a start elsewhere is deliberate.
+        return [node for node in matching if with_data and node not in with_data]
+
+    def _unavailable(self, spec: ServiceSpec) -> Finding | None:
         for source in governed_mounts(spec):
             data = f"its {describe(source)}"
             if move := next((move for move in self.moves if source in move.sources), None):
@@ -213,9 +251,7 @@ class Homes:
         records, name = self.records_of(spec), spec["Name"]
         matching = matching_nodes(spec["TaskTemplate"], self.nodes)
         replaced = {home.node_id for each in records for home in each.homes if home.is_replaced}
-        with_data = self.with_data(spec)
-        # If its owner has ruled the home out, a start elsewhere is deliberate.
-        others = [node for node in matching if with_data and node not in with_data]
+        with_data, others = self.with_data(spec), self.strays(spec)
         obstacle = self.obstacle(spec)
         if others and not obstacle:
             home = hostname(with_data[0])
@@ -244,11 +280,6 @@ class Homes:
                     f"uses it {where}. `funker volume home {record.source} NODE --force` chooses "
                     f"one. If each may have its own, add the label {SHARED_VOLUMES}=true"
                 )
-        if ADDED_LABEL in (spec.get("Labels") or {}):
-            yield (
-                "a stack deploy could briefly start it without its data: add the placement "
-                f"constraint {' and '.join(sorted(self.constraints(spec)))} to its stack file"
-            )
 
 
 def _names(record: VolumeRecord) -> str:

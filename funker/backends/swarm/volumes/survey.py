@@ -7,7 +7,7 @@ import json
 import secrets
 import time
 from collections.abc import Sequence
-from typing import Literal
+from typing import Any, Literal
 
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import ContainerSpec, MountSpec, Node, Service
@@ -21,6 +21,7 @@ from funker.backends.swarm.services.tasks import is_running
 from funker.backends.swarm.storage import node_jobs
 from funker.backends.swarm.temporary_service import NodeOutput, container_like, output_of_nodes
 from funker.backends.swarm.volumes import holder
+from funker.backends.swarm.volumes.driver import Driver
 
 Content = Literal["missing", "empty", "files"]
 #: As for `docker ps --filter`.
@@ -34,8 +35,9 @@ import docker, json
 api = docker.from_env().api
 others = [each for each in api.containers() if "com.docker.swarm.task.id" not in each["Labels"]]
 writers = [(m.get("Name"), c["Names"][0][1:]) for c in others for m in c["Mounts"] if m["RW"]]
-for name in (volume["Name"] for volume in api.volumes()["Volumes"] or ()):
-    print(json.dumps([name, [writer for volume, writer in writers if volume == name]]))
+for volume in api.volumes()["Volumes"] or ():
+    own = [writer for name, writer in writers if name == volume["Name"]]
+    print(json.dumps({k: volume[k] for k in ("Name", "Driver", "Options")} | {"Writers": own}))
 print("end")
 """
 #: Ends once no container of the node matches the filters in its argument.
@@ -68,23 +70,32 @@ class Survey:
         self._former_reconciler = reconciler
 
     @functools.cached_property
-    def volumes(self) -> dict[str, set[str]]:
-        """The names of each node's volumes, by node ID. The engine's own node is always present."""
+    def volumes(self) -> dict[str, dict[str, Driver]]:
+        """Each node's volumes, by node ID and name. The engine's own node is always present."""
         api = self._engine.api
-        own = {volume["Name"] for volume in api.volumes()["Volumes"] or ()}
-        reported = {node_id: set(writers) for node_id, writers in self.writers.items()}
-        return {api.info()["Swarm"]["NodeID"]: own} | reported
+        own = {api.info()["Swarm"]["NodeID"]: api.volumes()["Volumes"] or ()}
+        return {
+            node_id: {volume["Name"]: Driver.of_volume(volume) for volume in volumes}
+            for node_id, volumes in (own | self._reported).items()
+        }
 
-    @functools.cached_property
+    @property
     def writers(self) -> dict[str, dict[str, list[str]]]:
         """The containers outside of the swarm that can write to a volume, by node ID and volume.
 
         Empty on a swarm of one node, where no volume can be moved.
         """
+        return {
+            node_id: {volume["Name"]: volume["Writers"] for volume in volumes}
+            for node_id, volumes in self._reported.items()
+        }
+
+    @functools.cached_property
+    def _reported(self) -> dict[str, list[dict[str, Any]]]:
         nodes = self._engine.api.nodes()
         outputs = self._ask_engines(nodes, _LIST) if len(nodes) > 1 else {}
         return {
-            node_id: dict(json.loads(text) for text in output.lines if text.startswith("["))
+            node_id: [json.loads(text) for text in output.lines if text.startswith("{")]
             for node_id, output in outputs.items()
             if output.last_line == "end"
         }

@@ -160,7 +160,7 @@ def test_the_only_node_takes_down_everything():
         (service("add", image=LOCAL, constraint="node.id==id2"), [], "the image of add"),
         (service("add", constraint="node.hostname==node2"), [2], "the only node for add"),
         (service("add", Mounts=[VOLUME]), [2], "the volume data of add"),
-        (service("add", Mounts=[{**VOLUME, "VolumeOptions": NFS}]), [2], ""),
+        (service("add", Mounts=[{**VOLUME, "VolumeOptions": NFS}]), [2], "the volume data of add"),
         (service("add", Mounts=[BIND]), [2], "the path /srv of add"),
         (service("add", Mounts=[{**BIND, "ReadOnly": True}]), [2], ""),
         (service("add", Mounts=[{"Type": "tmpfs", "Target": "/tmp"}]), [2], ""),

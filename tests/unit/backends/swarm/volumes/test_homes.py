@@ -24,6 +24,7 @@ from funker.backends.swarm.volume_commands.switch import record_home
 from funker.backends.swarm.volumes import holder, removal, store
 from funker.backends.swarm.volumes.claim import claim
 from funker.backends.swarm.volumes.keeper import Keeper, needs_keeper
+from funker.backends.swarm.volumes.record import constraint_for, key_of
 from funker.backends.swarm.volumes.survey import Survey
 from funker.migrations.swarm import volumes as migration
 from funker.progress_log import progress_handler
@@ -32,6 +33,11 @@ from tests.unit.backends.swarm.fake_swarm import CREATED, FakeSwarm
 
 VOLUME = {"source": "data", "target": "/data"}
 READER = VOLUME | {"read_only": True}
+NOTHING = contextlib.nullcontext()
+BY_NAME = VOLUME | {"source": "nfs"}
+NFS = VOLUME | {"volume_options": {"device": ":/export"}}
+PLUGIN = VOLUME | {"volume_driver": "lvm"}
+SHARED = {"funker.shared-volumes": "true"}
 BIND = {"type": "bind", "source": "/srv/app", "target": "/data"}
 
 
@@ -100,6 +106,8 @@ class VolumeSwarm(FakeSwarm):
 
     def migrate(self):
         migration.record_homes(self.engine)
+        migration.record_formerly_shared(self.engine)
+        migration.replace_constraints(self.engine)
         migration.remove_old_labels(self.engine)
 
     def _tasks(self, service):
@@ -137,6 +145,15 @@ def app(name="app", *, mounts=(VOLUME,), as_canary=False, **fields):
     spec = FunctionSpec(name=name, image=image, replicas=1, mounts=mounts, **fields)
     spec = canary.as_canary(spec, 0.5) if as_canary else spec
     return service_spec(spec, SwarmContext(networks={"funker": "n0"}))
+
+
+def in_stack(spec):
+    return spec | {"Labels": spec["Labels"] | {STACK_LABEL: "shop"}}
+
+
+def listed(*writers, driver="local", options=None):
+    """Return what a node reports about its volume `data`."""
+    return json.dumps({"Name": "data", "Driver": driver, "Options": options, "Writers": writers})
 
 
 def adopted(*constraints, mounts=(VOLUME,)):
@@ -180,10 +197,11 @@ def test_a_function_may_run_only_where_its_data_is(swarm, steps, allowed, obstac
         (adopted(), "abc", "b"),
         (app(mounts=[BIND | {"read_only": True}]), "abc", ""),
         (app(mounts=[BIND | {"source": "/var/run/app.sock"}]), "abc", ""),
-        (app(mounts=[VOLUME | {"source": "nfs"}]), "abc", ""),
-        (app(mounts=[VOLUME | {"volume_options": {"device": ":/data"}}]), "abc", ""),
-        (app(mounts=[VOLUME | {"volume_options": {"device": "//nas/data"}}]), "abc", ""),
-        (app(mounts=[VOLUME | {"volume_driver": "rexray"}]), "abc", ""),
+        (app(mounts=[BY_NAME]), "b", "b"),
+        (app(mounts=[BY_NAME], labels=SHARED), "abc", ""),
+        (app(mounts=[NFS]), "b", ""),
+        (app(mounts=[NFS], labels=SHARED), "abc", ""),
+        (app(mounts=[PLUGIN]), "b", ""),
         (app(mounts=[{"target": "/scratch"}]), "abc", ""),
     ],
 )
@@ -230,17 +248,88 @@ def test_users_that_are_apart_stay_so_until_a_command_chooses(swarm, mount):
     assert len(swarm.homes.records) == len(swarm.node("c")["Spec"]["Labels"]) == 1
 
 
-def test_the_constraint_returns_after_a_stack_deploy_and_is_named_for_the_file(swarm):
-    swarm.run(app(), "b")
+@pytest.mark.parametrize(
+    ("fields", "running", "fix"),
+    [
+        ({}, "b", "node.labels.funker.home.v1."),
+        ({"constraints": ["node.hostname!=a"]}, "b", "node.labels.funker.home.v1."),
+        ({"mounts": [BIND]}, "b", "node.labels.funker.home.v1."),
+        ({"constraints": ["node.hostname==b"]}, "b", None),
+        ({"constraints": [constraint_for(key_of("data"))]}, "b", None),
+        ({"labels": SHARED}, "b", None),
+        ({"mounts": [READER]}, "b", None),
+    ],
+)
+def test_a_stacks_function_waits_until_its_own_file_confines_it(swarm, fields, running, fix):
+    spec = in_stack(app(**fields))
+    swarm.run(copy.deepcopy(spec), running)
+    assert bool(swarm.homes.obstacle(spec)) or fix is None, "also before it has a record"
     swarm.play()
-    swarm.spec()["Labels"][STACK_LABEL] = "shop"
-    set_home_constraints(swarm.spec(), set())
-    swarm.replicas["app"] = "c"
+    claim(swarm.engine, swarm.spec(), starts_now=False)
+    assert swarm.spec()["TaskTemplate"] == spec["TaskTemplate"]
+    obstacle = swarm.homes.obstacle(spec)
+    assert fix in obstacle.fix if fix else obstacle is None
+
+
+@pytest.mark.parametrize("is_added", [True, False], ids=["0.4.0", "0.3.0"])
+def test_an_upgrade_keeps_a_stacks_function_confined_and_names_the_line_for_its_file(
+    swarm, is_added
+):
+    swarm.run(in_stack(app()), "b")
     swarm.play()
-    assert swarm.allowed() == "b"
-    assert swarm.homes.without_data(swarm.spec()) == ("a", "c")
-    (constraint,) = swarm.homes.constraints(swarm.spec())
-    assert f"{constraint} to its stack file" in next(swarm.homes.warnings(swarm.spec()))
+    constraint, warnings = constraint_for(key_of("data")), []
+    if is_added:
+        set_home_constraints(swarm.spec(), {constraint})
+        swarm.spec()["Labels"]["funker.home-added"] = "true"
+    with progress_handler(lambda _: None, warn=warnings.append):
+        swarm.migrate()
+        swarm.migrate()
+    assert (swarm.allowed(), swarm.homes.obstacle(swarm.spec())) == ("b", None)
+    assert "funker.home-added" not in swarm.spec()["Labels"]
+    assert [constraint in warning for warning in warnings] == [True]
+
+
+@pytest.mark.parametrize("mount", [BY_NAME, NFS, PLUGIN])
+@pytest.mark.parametrize(
+    ("kind", "running", "homes"), [(app, "ab", "ab"), (app, "", "abc"), (adopted, "", "abc")]
+)
+def test_an_upgrade_names_a_volume_that_counted_as_shared_and_keeps_its_users_running(
+    swarm, mount, kind, running, homes
+):
+    swarm.run(kind(mounts=[mount]), running)
+    warnings = []
+    with progress_handler(lambda _: None, warn=warnings.append):
+        swarm.migrate()
+    assert f"the volume {mount['source']} now gets a home, and app" in warnings[0]
+    assert swarm.homes.record(mount["source"]).node_ids == {*homes}
+    assert swarm.homes.for_adopted(swarm.spec()).obstacle is None
+
+
+@pytest.mark.parametrize("labels", [{}, SHARED])
+@pytest.mark.parametrize(
+    ("existing", "mount", "problem"),
+    [
+        (listed(), NFS, r"other options \(device\)"),
+        (listed(), NFS | {"read_only": True}, r"other options \(device\)"),
+        (listed(), PLUGIN, "the driver local, not lvm"),
+        (listed(options={"device": ":/export", "o": "password=x"}), NFS, r"other options \(o\)"),
+        (listed(options={"device": ":/export"}), NFS, None),
+        (listed(options={"device": ":/export"}), VOLUME, None),
+        (listed(driver="lvm:latest"), PLUGIN, None),
+    ],
+)
+def test_a_mount_is_refused_if_docker_would_ignore_its_options(
+    swarm, monkeypatch, existing, mount, problem, labels
+):
+    monkeypatch.setattr(Survey, "_ask_engines", lambda *_: {"b": NodeOutput([existing, "end"])})
+    monkeypatch.setattr(
+        Survey, "content", lambda *_: {"a": "missing", "b": "files", "c": "missing"}
+    )
+    spec = app(mounts=[mount], labels=labels)
+    with pytest.raises(VolumeUnavailable, match=f"on b has {problem}") if problem else NOTHING:
+        claim(swarm.engine, spec)
+    swarm.run(spec, "b")
+    claim(swarm.engine, spec)  # one that is deployed like this can still be restarted
 
 
 @pytest.mark.parametrize(
@@ -365,8 +454,8 @@ def test_a_node_that_cannot_be_searched_is_named(swarm, found, step, anchors, mo
 @pytest.mark.parametrize(
     ("lines", "problem"),
     [
-        (['["data", ["cron"]]', "end"], "the container cron on {} uses data"),
-        (['["data", []]'], "{} can't run the controller's image"),
+        ([listed("cron"), "end"], "the container cron on {} uses data"),
+        ([listed()], "{} can't run the controller's image"),
         ([], "{} can't run the controller's image"),
     ],
 )
@@ -375,7 +464,7 @@ def test_a_move_needs_both_nodes_to_report_no_other_writer(
 ):
     swarm.volumes.append({"Name": "data", "Driver": "local", "Options": None})
     claim(swarm.engine, app(constraints=["node.hostname==a"]))
-    outputs = dict.fromkeys("abc", NodeOutput(['["data", []]', "end"])) | {node: NodeOutput(lines)}
+    outputs = dict.fromkeys("abc", NodeOutput([listed(), "end"])) | {node: NodeOutput(lines)}
     monkeypatch.setattr(Survey, "_ask_engines", lambda *_: outputs)
     monkeypatch.setattr(swarm.engine.api, "info", lambda: {"Swarm": {"NodeID": "a"}})
     origin, destination = swarm.node("a"), swarm.node("b")
@@ -587,8 +676,9 @@ def test_the_old_labels_keep_a_function_with_its_data_until_it_has_its_home(swar
     before = copy.deepcopy((swarm.spec(), swarm.nodes))
     migration.record_homes(swarm.engine)
     assert (swarm.spec(), swarm.nodes) == before, "the old controller may return"
-    migration.remove_old_labels(swarm.engine)
+    swarm.migrate()
     assert swarm.allowed() == "b"
+    assert "no-volume" not in str(swarm.spec())
     record_home(swarm.engine, "data", swarm.node("c"))
     swarm.play()
     assert swarm.allowed() == "c"
