@@ -1,6 +1,5 @@
 # Serves HTTPS on several nodes. One Caddy orders the certificates, and each node keeps a copy.
 #
-#     docker node update --label-add funker.address.v1.https=true NODE      # for each of the nodes
 #     openssl rand -hex 32 | docker secret create funker-caddy-sync-key -
 #     FUNKER_HTTPS_NODES=3 docker stack deploy -c compose.yaml -c compose.https.yaml \
 #         -c compose.https-nodes.yaml funker
@@ -87,9 +86,6 @@ services:
         }
     deploy:
       replicas: ${FUNKER_HTTPS_NODES:-1}
-      placement:
-        constraints:
-          - node.labels.funker.address.v1.https==true
 
   # Orders and renews the certificates. If its node is lost, the swarm starts it on another.
   caddy-issuer:

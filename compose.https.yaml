@@ -13,7 +13,7 @@
 #     FUNKER_HTTPS_PORT        the HTTPS port on Caddy's node
 #     FUNKER_REDIRECT_PORT     the HTTP port on Caddy's node, which redirects to HTTPS
 #     FUNKER_CADDY_IMAGE       the image of Caddy 2
-#     FUNKER_CADDY_PLACEMENT   a placement constraint for Caddy. It stays on the node where it starts
+#     FUNKER_CADDY_PLACEMENT   a placement constraint for Caddy, which chooses its first home
 
 services:
   caddy:
@@ -158,8 +158,9 @@ services:
       placement:
         constraints:
           - ${FUNKER_PLACEMENT:-node.platform.os==linux}
-          # During an update, `funker up` gives all other nodes this label, so that Caddy keeps its
-          # address and its certificates.
+          # `funker up` or the reconciler sets this label on the homes of the volume `caddy`.
+          - node.labels.funker.address.v1.https==true
+          # During an update, `funker up` gives this label to the homes that Caddy is to leave.
           - node.labels.funker.avoid.caddy!=true
           - ${FUNKER_CADDY_PLACEMENT:-node.platform.os==linux}
       update_config:

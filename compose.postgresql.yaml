@@ -2,6 +2,7 @@
 # several replicas. The secret funker-store holds the database URL:
 #
 #     printf %s postgresql://USER:PASSWORD@HOST/DATABASE | docker secret create funker-store -
+#     export FUNKER_JOBS_NODES=node.platform.os==linux
 #     docker stack deploy -c compose.yaml -c compose.postgresql.yaml funker
 #
 # `funker up` adds this file if the secret exists, and creates the secret from FUNKER_STORE.

@@ -1,6 +1,7 @@
 # A registry for function images. Each node reaches it at 127.0.0.1:5000, which Docker trusts without
 # a certificate. Connections from other machines are rejected.
 #
+#     docker node update --label-add funker.registry=here NODE      # the node for the images
 #     docker stack deploy -c compose.registry.yaml funker
 #     docker build -t 127.0.0.1:5000/funker . && docker push 127.0.0.1:5000/funker
 #     FUNKER_IMAGE=127.0.0.1:5000/funker FUNKER_REGISTRY=127.0.0.1:5000 \
@@ -12,8 +13,7 @@
 #
 #     FUNKER_REGISTRY_IMAGE      the registry's image, which listens on port 5000 and stores in
 #                                /var/lib/registry
-#     FUNKER_REGISTRY_PLACEMENT  a placement constraint for the registry, which stores images on its
-#                                node's disk
+#     FUNKER_REGISTRY_PLACEMENT  a placement constraint for the registry, which chooses its first home
 #     FUNKER_REGISTRY_SUBNET     the subnet of the network between the registry and its proxies
 
 x-logging: &logging
@@ -59,10 +59,9 @@ services:
       replicas: 1
       placement:
         constraints:
-          - ${FUNKER_REGISTRY_PLACEMENT:-node.role==manager}
-          # During an update, `funker up` gives all other nodes this label, so that the registry
-          # stays on the node with its images.
-          - node.labels.funker.avoid.registry!=true
+          - ${FUNKER_REGISTRY_PLACEMENT:-node.platform.os==linux}
+          # `funker up` sets this label on the home of the volume `registry`.
+          - node.labels.funker.registry==here
       resources:
         limits:
           memory: 512M

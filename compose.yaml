@@ -26,8 +26,9 @@
 #     FUNKER_HTTP              the gateway's published HTTP port, with compose.http.yaml
 #     FUNKER_PUBLISH           the router's published port for callers outside the network, with
 #                              compose.publish.yaml
-#     FUNKER_JOBS_PLACEMENT    a constraint for the initial placement of the job service, which then
-#                              stays on the node with its volume
+#     FUNKER_JOBS_PLACEMENT    a placement constraint for the job service, which chooses its first home
+#     FUNKER_JOBS_NODES        with compose.postgresql.yaml, a constraint that replaces the one for that
+#                              home. `funker up` sets it itself
 #     FUNKER_JOBS_REPLICAS     the number of job service replicas, with compose.postgresql.yaml
 
 x-service: &service
@@ -209,10 +210,9 @@ services:
       replicas: 1
       placement:
         constraints:
-          # `funker up` or the reconciler sets this label on the node with the volume `jobs`. With
-          # PostgreSQL, it is set on all nodes that FUNKER_PLACEMENT allows.
-          - node.labels.funker.jobs==here
           - ${FUNKER_JOBS_PLACEMENT:-node.platform.os==linux}
+          # `funker up` or the reconciler sets this label on the home of the volume `jobs`.
+          - ${FUNKER_JOBS_NODES:-node.labels.funker.jobs==here}
       update_config:
         # Only one process may use the database in the volume.
         order: stop-first

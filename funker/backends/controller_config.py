@@ -62,8 +62,6 @@ class ControllerConfig:
     #: The proxy networks that this command names, and the saved ones that stay.
     new_proxy_networks: tuple[str, ...] = ()
     kept_proxy_networks: tuple[str, ...] = ()
-    #: The node whose job store to use.
-    jobs_node: str = ""
     #: FUNKER_STORE, or None if that is unset.
     store_url: str | None = field(default=None, repr=False)
 
@@ -130,7 +128,6 @@ def parse_config(
         required_subnet=overrides.get("FUNKER_SUBNET", "") if is_swarm else "",
         new_proxy_networks=tuple(name for name in proxies if name != OFF),
         kept_proxy_networks=tuple(kept_proxies),
-        jobs_node=settings.get("FUNKER_JOBS_ON", ""),
         new_jobs="FUNKER_NEW_JOBS" in settings,
         store_url=environ.get("FUNKER_STORE") if is_swarm else None,
     )
@@ -177,4 +174,4 @@ _ENCODERS: dict[str, Encoder] = {
     LOGIN: lambda text: SecretValue(Login.parse(text).encode()),
 }
 #: The settings that aren't saved with the others. All but the image apply to one `up` only.
-_FOR_ONE_RUN = ("FUNKER_IMAGE", "FUNKER_JOBS_ON", "FUNKER_NEW_JOBS", "FUNKER_MOVE_JOBS")
+_FOR_ONE_RUN = ("FUNKER_IMAGE", "FUNKER_NEW_JOBS", "FUNKER_MOVE_JOBS")

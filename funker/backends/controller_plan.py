@@ -78,6 +78,8 @@ class OptionsPlan:
             yield f"{_TEST}{self.config.backups.destination}"
         if not is_paused(settings):
             yield from (f"{_TEST}{option.description}" for option in self.config.notification_urls)
+        if self.config.new_jobs:
+            yield "go on without the present jobs"
         if self.config.move_jobs:
             yield "move the jobs of earlier job stores"
 

@@ -201,10 +201,6 @@ _ROWS = (
         "The Prometheus server that evaluates the scaling queries of adopted services. `off` "
         "disables this. Swarm only.",
         group="Adopted services", metavar="URL", default="off", only="swarm", read_by="option"),
-    ControllerSetting("FUNKER_JOBS_ON", "jobs_on", "text",
-        "If several nodes have a job database, use the one on this node. Swarm only.",
-        group="High availability and recovery", metavar="NODE", only="swarm", read_by="nobody",
-        replaces="FUNKER_JOBS_PLACEMENT"),
     ControllerSetting("FUNKER_NEW_JOBS", "new_jobs", "flag",
         "Go on without the present jobs: create a job store in place of one that is lost, or "
         "leave unfinished jobs behind in a change of FUNKER_STORE.",

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 
 from funker.names.lookup import ambiguous_name
 from funker.protocol.errors import FunctionNotFound, FunkerError
@@ -165,19 +165,6 @@ class NoNodeFits(BackendError):
 
 class VolumeUnavailable(NoNodeFits):
     """A volume can't be used or moved without a risk to its data."""
-
-
-class JobsOnSeveralNodes(BackendError):
-    """Raised when several nodes have a job database, and `up` was run without `--jobs-on`."""
-
-    def __init__(self, nodes: Mapping[str, str]) -> None:
-        summary = "; ".join(f"{name} has {jobs}" for name, jobs in nodes.items())
-        super().__init__(
-            f"there are jobs on several nodes: {summary}",
-            hint="Choose which to use: `funker up --jobs-on NODE`. The others stay on their disks.",
-        )
-        #: A description of each node's jobs, by host name.
-        self.nodes = nodes
 
 
 class SubnetClash(BackendError):

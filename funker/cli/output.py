@@ -312,22 +312,6 @@ def confirm(prompt: str, *, yes: bool) -> None:
         raise UsageError("nothing was done")
 
 
-def prompt_choice(prompt: str, choices: Mapping[str, str]) -> str:
-    """List the choices with their descriptions, and return the one that the user enters.
-
-    Return "" if there is no terminal. Raises `UsageError` for any other input.
-    """
-    if not can_ask():
-        return ""
-    for choice, meaning in choices.items():
-        note(f"{choice}: {meaning}")
-    print(f"{prompt}? [{'/'.join(choices)}] ", end="", file=sys.stderr, flush=True)
-    choice = sys.stdin.readline().strip()
-    if choice not in choices:
-        raise UsageError("nothing was done")
-    return choice
-
-
 @contextlib.contextmanager
 def progress(*, print_without_tty: bool = True) -> Iterator[Callable[[str], None]]:
     """Display progress messages, and yield the function that displays one.

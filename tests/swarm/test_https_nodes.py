@@ -229,7 +229,7 @@ def test_a_single_caddy_waits_for_its_node_and_a_gateway_returns_without_losing_
     with webhook(shared_lab.host_address) as server:
         output = site.start(tmp_path, "--http", "8080", "--notify", server.url)
         (caddy,), (gateway,) = site.nodes_of("caddy"), site.nodes_of("gateway")
-        assert f"Caddy stays on {caddy}; `FUNKER_CADDY_PLACEMENT=" in output
+        assert f"Caddy stays on {caddy}; `funker volume move funker_caddy NODE`" in output
         assert site.funker.ok("up").stdout == UNCHANGED
 
         for node in {caddy, gateway}:
@@ -282,10 +282,10 @@ def test_a_single_caddy_waits_for_its_node_and_a_gateway_returns_without_losing_
     assert site.status(caddy, "shop.test") == 200
     assert site.funker.ok("up").stdout == UNCHANGED
 
-    site.funker.ok("up", env={"FUNKER_CADDY_PLACEMENT": f"node.hostname=={other}"})
-    released = site.funker.ok("up", env={"FUNKER_CADDY_PLACEMENT": ""})
-    assert f"Caddy stays on {other}" in released.stdout
-    assert site.nodes_of("caddy") == [other]
+    refused = site.funker("up", env={"FUNKER_CADDY_PLACEMENT": f"node.hostname=={other}"})
+    assert "excluded by the placement" in " ".join(refused.stderr.split())
+    site.funker.ok("volume", "home", "funker_caddy", other, "--empty", "--force")
+    until(lambda: site.nodes_of("caddy") == [other], "Caddy on its new home")
     moved = site.funker.ok("deploy", tmp_path / "shop", "--keep")  # DNS still has the former node
     assert "https://shop.test doesn't work yet: Caddy has no certificate" in moved.stderr
 
@@ -389,3 +389,19 @@ def test_certificates_survive_a_restore_and_shrinking_and_a_failed_copy_is_repor
         assert not site.manager.services.list(filters={"name": "funker_caddy-"})
         assert site.funker.ok("up").stdout == UNCHANGED
         site.require_no_extra_order()
+
+
+def test_caddy_moves_with_its_certificates_and_returns_to_a_node_that_has_lost_its_labels(
+    site: Site, tmp_path: Path
+) -> None:
+    site.start(tmp_path)
+    site.funker.ok("volume", "move", "funker_caddy", "node3")
+    until(lambda: site.serves_latest(["node3"]), "the moved certificate")
+    site.funker.ok("up", "--https-nodes", "2")
+    node = site.manager.nodes.get("node3")
+    node.update({**node.attrs["Spec"], "Labels": {}})
+    until(
+        lambda: "funker.address.v1.https" in site.manager.nodes.get("node3").attrs["Spec"]["Labels"]
+    )
+    until(lambda: site.serves_latest(["node1", "node3"]), "both Caddies")
+    assert site.funker.ok("up").stdout == UNCHANGED

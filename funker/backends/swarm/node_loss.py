@@ -20,7 +20,6 @@ from funker.backends.swarm.services.placement import (
 from funker.backends.swarm.services.service_reader import (
     container_of,
     is_function,
-    variables_of,
 )
 from funker.backends.swarm.services.tasks import has_started, is_running
 from funker.backends.swarm.volumes.rule import Homes, describe
@@ -113,7 +112,7 @@ def _component_losses(placed: _PlacedService, node_id: str) -> Iterator[str]:
     if component in ("caddy", "registry"):  # their volumes, and Caddy's address, don't move
         if is_only_home:
             yield name
-    elif component == "jobs" and "FUNKER_STORE_FILE" not in variables_of(placed.service["Spec"]):
+    elif component == "jobs" and not components.keeps_jobs_in_database(placed.service["Spec"]):
         if is_only_home:
             yield "the job store"
     elif placed.is_confined_to(node_id):

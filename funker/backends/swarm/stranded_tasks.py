@@ -128,9 +128,9 @@ def _repeat_constraint(engine: Engine, service: Service, running: int) -> _Undo 
     if not (usual := _all_constraints(service["Spec"])):
         return None
     repeated = [*usual, usual[-1]]
-    swap_constraints(engine, service, usual, repeated)
+    _swap_constraints(engine, service, usual, repeated)
     deadline = time.monotonic() + _START_TIMEOUT_S
-    return _Undo(lambda: swap_constraints(engine, service, repeated, usual), running, deadline)
+    return _Undo(lambda: _swap_constraints(engine, service, repeated, usual), running, deadline)
 
 
 def _all_constraints(spec: ServiceSpec) -> list[str]:
@@ -138,7 +138,7 @@ def _all_constraints(spec: ServiceSpec) -> list[str]:
     return (spec["TaskTemplate"].get("Placement") or {}).get("Constraints") or []
 
 
-def swap_constraints(engine: Engine, service: Service, old: list[str], new: list[str]) -> None:
+def _swap_constraints(engine: Engine, service: Service, old: list[str], new: list[str]) -> None:
     def swap(spec: ServiceSpec) -> ServiceSpec:
         if _all_constraints(spec) == old:  # otherwise a command has just changed them
             spec["TaskTemplate"]["Placement"]["Constraints"] = new

@@ -137,15 +137,7 @@ def up(
         has_changes = any(map(is_change, steps))
         raise typer.Exit(exit_codes.CHANGES_PENDING if has_changes else exit_codes.OK)
 
-    from funker.backends.errors import BackendError, JobsOnSeveralNodes, NodesNotReady
-
-    def start(overrides: Mapping[str, str]) -> list[str]:
-        try:
-            return migrated.up(ctx.obj, backend, overrides, reset=reset)
-        except NodesNotReady as error:
-            if error.changes:
-                print_changes(error.changes, output_format, if_unchanged="")
-            raise
+    from funker.backends.errors import BackendError, NodesNotReady
 
     if (mtu := variables.get("FUNKER_MTU")) and (stopped := backend.stopped_by_mtu(int(mtu))):
         names = ", ".join(stopped)
@@ -154,12 +146,11 @@ def up(
         )
     traefiks.confirm(yes=yes)
     try:
-        changes = start(variables)
-    except JobsOnSeveralNodes as error:
-        node = output.prompt_choice("Continue with the jobs of which node", error.nodes)
-        if not node:
-            raise
-        changes = start({**variables, "FUNKER_JOBS_ON": node})
+        changes = migrated.up(ctx.obj, backend, variables, reset=reset)
+    except NodesNotReady as error:
+        if error.changes:
+            print_changes(error.changes, output_format, if_unchanged="")
+        raise
     try:
         for change in traefiks.apply():
             changes.append(change)

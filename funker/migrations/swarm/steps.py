@@ -7,14 +7,15 @@ from collections.abc import Iterable
 from funker.backends.installation_format import FIRST_FORMAT, FORMAT
 from funker.backends.swarm.control_plane import saved_settings
 from funker.backends.swarm.engine.client import Engine
-from funker.backends.swarm.services import components
+from funker.backends.swarm.services.components import services_by_component
 from funker.backends.swarm.services.function_services import Services
 from funker.migrations.migration import Action, Migration, Step
-from funker.migrations.swarm import controller, functions, volumes
+from funker.migrations.swarm import components, controller, functions, volumes
 
 STEPS = (
     Step(format=3, prepare=controller.label_keys),
     Step(format=3, prepare=controller.store_registry),
+    Step(format=3, prepare=components.record_homes, finish=components.remove_old_places),
     Step(format=3, prepare=volumes.record_homes),
     Step(format=3, prepare=volumes.record_formerly_shared),
     Step(format=3, finish=volumes.replace_constraints),
@@ -54,5 +55,5 @@ class SwarmMigration(Migration[Engine]):
 
 def _is_used(engine: Engine) -> bool:
     return bool(
-        components.services(engine) or Services(engine).functions() or controller.old_keys(engine)
+        services_by_component(engine) or Services(engine).functions() or controller.old_keys(engine)
     )

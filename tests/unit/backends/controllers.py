@@ -32,8 +32,8 @@ from funker.backends.local.state import StateDirectory
 from funker.backends.swarm.backend import Swarm
 from funker.backends.swarm.control_plane import (
     builtin_registry,
+    component_homes,
     compose,
-    jobs_node,
     node_affinity,
     readiness,
     rolling_update,
@@ -41,6 +41,7 @@ from funker.backends.swarm.control_plane import (
     stack,
     stack_images,
 )
+from funker.backends.swarm.control_plane.job_store import diagnosis
 from funker.backends.swarm.control_plane.job_store.change import SwarmJobStores
 from funker.backends.swarm.control_plane.up import apply, checks, plan
 from funker.backends.swarm.services import components, log_rotation, placement
@@ -203,10 +204,11 @@ class SwarmController(Controller):
         yield apply, "_write_services", self._write_services
         yield Services, "remove", _noop
         yield builtin_registry, "up", self._add_registry
-        yield jobs_node, "label_node", _noop
+        yield SwarmJobStores, "give_home", lambda *_, **__: []
+        yield component_homes, "assign", _noop
         yield apply, "_ensure_networks", lambda *_: ({}, [])
         yield SwarmJobStores, "run", _no_old_store
-        yield jobs_node, "problem", lambda _: None
+        yield diagnosis, "problem", lambda _: None
         yield readiness, "wait", _noop
         yield readiness, "job_service_responds", lambda *_: True
         yield readiness, "wait_for_gateways", _noop
@@ -219,8 +221,8 @@ class SwarmController(Controller):
         self.services = [*self._registry(), *({"ID": "", "Spec": spec} for spec in specs)]
         return []
 
-    def _add_registry(self, engine, images: stack_images.ImageProvider) -> list[str]:
-        stack_file = builtin_registry.desired_stack(engine, images)
+    def _add_registry(self, _engine, images: stack_images.ImageProvider) -> list[str]:
+        stack_file = builtin_registry.desired_stack(images)
         empty_ids = compose.ResourceIds(networks=defaultdict(str), secrets={})
         specs = compose.service_specs(stack_file, "funker", empty_ids)
         self.services = [{"ID": "", "Spec": spec} for spec in specs]

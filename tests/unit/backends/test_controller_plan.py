@@ -12,6 +12,7 @@ from funker.backends.swarm.control_plane import backup_service, readiness
 from funker.backends.swarm.services import components
 from funker.backends.swarm.services.placement import eligible_nodes
 from funker.backends.swarm.services.service_reader import container_of
+from funker.backends.swarm.volumes.record import COMPONENT_LABELS
 from funker.backup.scheduled import operations
 from tests.certificates import make_certificate
 from tests.unit.backends.controllers import CONTROLLERS, controller_of
@@ -239,7 +240,8 @@ def test_as_before_lists_secrets_and_the_job_store(controller):
 def test_a_built_image_only_runs_on_the_builders_architecture(controller, options, node_count):
     platform = {"OS": "linux", "Architecture": "aarch64"}
     nodes = [NODES[0], NODES[1] | {"Description": {"Platform": platform}}]
-    nodes = [node | {"Spec": node["Spec"] | {"Labels": {"funker.jobs": "here"}}} for node in nodes]
+    labels = dict(COMPONENT_LABELS.values())
+    nodes = [node | {"Spec": node["Spec"] | {"Labels": labels}} for node in nodes]
     controller.run(f"up --https {options}")
     for service in controller.services:
         is_caddy = components.component_of(service) == "caddy"

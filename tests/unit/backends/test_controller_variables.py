@@ -84,5 +84,5 @@ def test_each_variable_in_a_process_s_code_is_documented(process: str) -> None:
 def test_each_variable_of_the_stack_s_files_is_a_setting() -> None:
     files = ("compose.yaml", "compose.https.yaml", "compose.http.yaml", "compose.publish.yaml")
     names = {name for file in files for name in re.findall(r"\$\{(\w+)", packaged.text(file))}
-    # `up` finds the network by itself.
-    assert names - CONTROLLER_SETTINGS.keys() == {"FUNKER_NETWORK_EXISTS"}
+    # `up` finds the network by itself, and knows where the jobs are.
+    assert names - CONTROLLER_SETTINGS.keys() == {"FUNKER_NETWORK_EXISTS", "FUNKER_JOBS_NODES"}

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import io
 import json
-import sys
 from collections.abc import Mapping
 
 import pytest
 
-from funker.backends.errors import JobsOnSeveralNodes, NoController
+from funker.backends.errors import NoController
 from funker.cli import main
 from funker.cli.exit_codes import OK, USAGE
 from tests.unit.cli.fake_backend import FakeBackend
@@ -58,25 +56,6 @@ def test_an_email_address_or_an_acme_url_turns_https_on(up_calls: list[Mapping[s
     ):
         assert main.run(["up", *words]) == OK
     assert [overrides.get("FUNKER_HTTPS") for overrides in up_calls] == ["1", "1", "0", None]
-
-
-def test_up_prompts_for_a_node_if_several_have_a_job_store(
-    fake_backend: FakeBackend, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    def up(overrides: Mapping[str, str], **_: object) -> list[str]:
-        if "FUNKER_JOBS_ON" not in overrides:
-            raise JobsOnSeveralNodes({"one": "2", "two": "3"})
-        return [f"with the jobs of {overrides['FUNKER_JOBS_ON']}"]
-
-    monkeypatch.setattr(fake_backend, "up", up)
-    assert main.run(["up"]) == 125, "there is no terminal to prompt on"
-    assert "--jobs-on NODE" in capsys.readouterr().err
-    stdin = io.StringIO("two\n")
-    for stream in (stdin, sys.stderr):
-        monkeypatch.setattr(stream, "isatty", lambda: True)
-    monkeypatch.setattr(sys, "stdin", stdin)
-    assert main.run(["up"]) == OK
-    assert capsys.readouterr().out == "with the jobs of two\n"
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from funker.backends.swarm.control_plane import jobs_node
+from funker.backends.swarm.control_plane.job_store import diagnosis
 from funker.notifications.problems import MAX_TEXT_CHARS, Status, observe
 from funker.protocol.status import (
     CrashLoop,
@@ -148,7 +148,8 @@ def test_failed_jobs_that_weren_t_counted_aren_t_resolved():
 def test_a_job_service_on_a_lost_node_gets_the_advice_of_ls_and_not_that_of_a_log():
     lost = {**NODES[1], "Status": {"State": "down"}, "Spec": {"Labels": {"funker.jobs": "here"}}}
     planner = Planner()
-    planner.jobs_problem = error = jobs_node.diagnose({}, [], [lost], now=0)
+    jobs = {"TaskTemplate": {"Placement": {"Constraints": ["node.labels.funker.jobs==here"]}}}
+    planner.jobs_problem = error = diagnosis.diagnose({"Spec": jobs}, [], [lost], now=0)
     reports = map(HealthReport.from_json, json.loads(planner.snapshot(0.0, 0.0))["facts"])
     (problem,) = observe(controller(*reports, jobs_age_s=99)).problems
     assert problem.text == f"{error.message}: {error.hint}"

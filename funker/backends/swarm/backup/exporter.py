@@ -18,7 +18,6 @@ from funker.backends.swarm.backup.extraction import Extractor
 from funker.backends.swarm.backup.swarm_state import SwarmState
 from funker.backends.swarm.control_plane import (
     current_settings,
-    jobs_node,
     saved_settings,
     secrets,
     stack,
@@ -204,7 +203,7 @@ def _has_image(state: SwarmState, reference: str) -> bool:
 
 def _volume_owners(controller: Mapping[str, Service], *, with_images: bool) -> dict[str, Service]:
     skipped = set() if with_images else {"registry"}
-    if jobs_node.in_database(controller["jobs"]["Spec"]):
+    if components.keeps_jobs_in_database(controller["jobs"]["Spec"]):
         skipped.add("jobs")
     return {
         component: controller[component]

@@ -19,11 +19,11 @@ from funker.backends.labelled_store import KeyStore
 from funker.backends.swarm.backup import image_files, records, swarm_state, volumes
 from funker.backends.swarm.backup.relocation import Relocation
 from funker.backends.swarm.backup.swarm_state import SwarmState
-from funker.backends.swarm.control_plane import builtin_registry, jobs_node, saved_settings
+from funker.backends.swarm.control_plane import builtin_registry, component_homes, saved_settings
 from funker.backends.swarm.control_plane.stack_images import ImageProvider
 from funker.backends.swarm.control_plane.up import kept_image
 from funker.backends.swarm.engine.client import Engine
-from funker.backends.swarm.engine.objects import Network, ServiceSpec
+from funker.backends.swarm.engine.objects import Network, Node, ServiceSpec
 from funker.backends.swarm.image_renewal import renew_archived
 from funker.backends.swarm.services import components, node_images
 from funker.backends.swarm.services.availability import require_active
@@ -39,6 +39,8 @@ from funker.backends.swarm.services.network import (
 )
 from funker.backends.swarm.services.service_reader import container_of, is_function
 from funker.backends.swarm.services.store import SwarmStore
+from funker.backends.swarm.volumes import store as volume_store
+from funker.backends.swarm.volumes.rule import home_on
 from funker.backup.archive_format import parse
 from funker.backup.errors import BadArchive
 from funker.backup.reader import Archive, Member
@@ -88,14 +90,23 @@ def import_archive(engine: Engine, archive: Archive, overrides: Mapping[str, str
             format=state.format,
         )
         kept_image.restore(engine, state.controller_image)
-        if "jobs" in state.volumes:
-            jobs_node.assign(engine, local_node)
+        _record_homes(engine, state, local_node)
         if "FUNKER_WITH_REGISTRY" in settings:  # functions pull their images from it
             config = parse_config("swarm", saved=settings, environ=os.environ, overrides=overrides)
             builtin_registry.up(engine, ImageProvider(engine, config, components.services(engine)))
         _create_services(engine, state, relocation)
         records.write_marker(engine, RestoreMarker(archive=digest, is_imported=True))
     return [*warnings, *relocation.warnings]
+
+
+def _record_homes(engine: Engine, state: SwarmState, node: Node) -> None:
+    """Make this node the home of the controller's volumes. Their archived records don't apply."""
+    for record in volume_store.load(engine).records.values():
+        if record.component:
+            volume_store.remove(engine, record)
+    for component in state.volumes:
+        component_homes.record(engine, component, volumes.volume_name(component), [home_on(node)])
+    component_homes.repair(engine)
 
 
 def _read_state(members: Iterator[Member]) -> SwarmState:

@@ -109,11 +109,7 @@ class Relocation:
             if not eligible_nodes(placement, [self._local_node]):
                 constraint = settings.pop(name, "")
                 self.warnings.append(f"{name}={constraint} is dropped: this node doesn't match it")
-        https_nodes = self._reduce_https_nodes(settings)
-        if "caddy" in self._state.volumes and len(self._nodes) > 1 and https_nodes == 1:
-            name = hostname(self._local_node)
-            settings["FUNKER_CADDY_PLACEMENT"] = f"node.hostname=={name}"
-            self.warnings.append(f"Caddy runs on {name} only, which has the certificates")
+        self._reduce_https_nodes(settings)
         settings.pop("FUNKER_BACKUP_PLACEMENT", None)
         if (directory := settings.get("FUNKER_BACKUP", "")).startswith("/"):
             name = hostname(self._local_node)
@@ -132,15 +128,14 @@ class Relocation:
             self.warnings.append(f"--gateways is reduced to {available}, the number of nodes")
         return {**settings, "FUNKER_PAUSED": "1"}
 
-    def _reduce_https_nodes(self, settings: dict[str, str]) -> int:
-        """Limit `--https-nodes` to the nodes that can run Caddy, and return its value."""
+    def _reduce_https_nodes(self, settings: dict[str, str]) -> None:
+        """Limit `--https-nodes` to the nodes that can run Caddy."""
         names = ("FUNKER_PLACEMENT", "FUNKER_CADDY_PLACEMENT")
         constraints = [settings.get(name, "") for name in names]
         available = len(eligible_nodes({"Placement": {"Constraints": constraints}}, self._nodes))
         if int(settings.get("FUNKER_HTTPS_NODES", 1)) > available:
             settings["FUNKER_HTTPS_NODES"] = str(available)
             self.warnings.append(f"--https-nodes is reduced to {available}, the number of nodes")
-        return int(settings.get("FUNKER_HTTPS_NODES", 1))
 
     def _attach(self, spec: ServiceSpec, network_ids: Mapping[str, str]) -> None:
         """Replace the IDs of a spec's networks with the new ones, which are keyed by name."""

@@ -18,8 +18,7 @@ proxy_networks     attaches the gateway to the networks of reverse proxies
 builtin_registry   an image registry for swarms that have none
 registry_auth      the reconciler's credentials for private registries
 backup_service     runs a scheduled backup as a temporary service
-jobs_node          chooses the node that runs the job service
-jobs_volumes       inspects the job store's volume on every node
-job_store          warns of jobs that a change of the store leaves behind, or moves them
+component_homes    the records of the volumes of the job service, the registry and Caddy
+job_store          creates, diagnoses and changes the job store
 secrets            the controller's keys
 """

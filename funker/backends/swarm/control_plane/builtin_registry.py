@@ -12,11 +12,11 @@ import docker.errors
 
 from funker import packaged
 from funker.backends.controller_config import ControllerConfig
-from funker.backends.errors import ControllerFailed, ImageMissing
-from funker.backends.swarm.control_plane import compose, readiness, rolling_update
+from funker.backends.errors import ControllerFailed, ImageMissing, NoNodeFits
+from funker.backends.swarm.control_plane import component_homes, compose, readiness, rolling_update
 from funker.backends.swarm.control_plane.stack_images import ImageProvider
 from funker.backends.swarm.engine.client import Engine
-from funker.backends.swarm.engine.objects import Service
+from funker.backends.swarm.engine.objects import Service, ServiceSpec
 from funker.backends.swarm.services import components
 from funker.backends.swarm.services.network import (
     REGISTRY_NETWORK,
@@ -24,7 +24,8 @@ from funker.backends.swarm.services.network import (
     ensure_network,
     retry_without_removed_networks,
 )
-from funker.backends.swarm.services.service_reader import constraints_of, container_of, stack_of
+from funker.backends.swarm.services.placement import require_available
+from funker.backends.swarm.services.service_reader import container_of, stack_of
 from funker.backends.swarm.services.tasks import POLL_INTERVAL_S
 from funker.images.languages.language_versions import DEFAULT_BASE
 from funker.progress_log import report_progress
@@ -33,12 +34,11 @@ from funker.progress_log import report_progress
 COMPONENTS = ("registry", "registry-door")
 
 _IMAGE = "FUNKER_REGISTRY_IMAGE"
-_PLACEMENT = "FUNKER_REGISTRY_PLACEMENT"
 #: Timeout for a started registry to respond.
 _READY_TIMEOUT_S = 30.0
 
 
-def desired_stack(engine: Engine, images: ImageProvider) -> compose.File:
+def desired_stack(images: ImageProvider) -> compose.File:
     """Return the interpolated stack file."""
     config = images.config
     current = next(
@@ -51,8 +51,6 @@ def desired_stack(engine: Engine, images: ImageProvider) -> compose.File:
         _IMAGE: images.reference(_image(config, current) or compose.default_of(text, _IMAGE)),
         # Every node runs the proxy, and one that has lost an image can't pull it by its ID.
         "FUNKER_BASE": images.reference(base, prefer_pullable=True),
-        _PLACEMENT: _placement(config, current)
-        or f"node.id=={engine.api.info()['Swarm']['NodeID']}",
     }
     stack = compose.load([text], {**config.settings, **variables})
     if images.rotates_logs(variables["FUNKER_BASE"]):
@@ -70,8 +68,11 @@ def up(engine: Engine, images: ImageProvider) -> list[str]:
 
 
 def _deploy(engine: Engine, images: ImageProvider) -> list[str]:
-    stack = desired_stack(engine, images)
-    rolling_update.prepare(engine, compose.specs_by_component(stack, STACK), images.services)
+    stack = desired_stack(images)
+    specs = compose.specs_by_component(stack, STACK)
+    with engine.errors():
+        _give_home(engine, specs["registry"])
+    rolling_update.prepare(engine, specs, images.services)
 
     def attempt(removed_networks: Collection[str]) -> list[str]:
         network = ensure_network(
@@ -114,12 +115,12 @@ def _image(config: ControllerConfig, current: Service | None) -> str:
     return container_of(current)["Image"] if current and not is_changed else setting
 
 
-def _placement(config: ControllerConfig, current: Service | None) -> str:
-    """Return the constraint that keeps the registry on the node with its data, if there is one."""
-    setting = config.settings.get(_PLACEMENT, "")
-    if current is None or (setting and _PLACEMENT in config.given):
-        return setting
-    return constraints_of(current["Spec"])[0]
+def _give_home(engine: Engine, registry: ServiceSpec) -> None:
+    """Raises `NoNodeFits` unless the registry can run with its volume now."""
+    if not (homes := component_homes.fill(engine, registry)):
+        hint = "See `docker node ls`, and the constraint in FUNKER_REGISTRY_PLACEMENT."
+        raise NoNodeFits("no node can keep the registry", hint=hint)
+    require_available(component_homes.require_usable(engine, registry, homes[0]))
 
 
 def _wait_until_ready(engine: Engine) -> None:

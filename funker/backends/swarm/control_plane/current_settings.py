@@ -16,9 +16,13 @@ from funker.backends.controller_settings import CONTROLLER_SETTINGS
 from funker.backends.swarm.adopted.leaving import HAND_BACK_LABEL
 from funker.backends.swarm.control_plane import proxy_networks
 from funker.backends.swarm.control_plane.address import gateway_return, homes
-from funker.backends.swarm.control_plane.jobs_node import CONSTRAINT, in_database
 from funker.backends.swarm.engine.objects import Service, ServiceSpec
-from funker.backends.swarm.services.components import BUILTIN_REGISTRY, component_of, published_port
+from funker.backends.swarm.services.components import (
+    BUILTIN_REGISTRY,
+    component_of,
+    keeps_jobs_in_database,
+    published_port,
+)
 from funker.backends.swarm.services.service_reader import (
     constraints_of,
     container_of,
@@ -26,6 +30,7 @@ from funker.backends.swarm.services.service_reader import (
     labels_of,
     variables_of,
 )
+from funker.backends.swarm.volumes.record import COMPONENT_CONSTRAINTS
 
 #: The label that records the gateway's replica count as set by `up`, to detect manual scaling.
 #: The router has it while its variable is out of date.
@@ -125,8 +130,8 @@ def _placement(router: Service) -> str:
 
 def _jobs_placement(jobs: Service) -> str:
     """Return FUNKER_JOBS_PLACEMENT. Empty if the job service is only tied to its volume's node."""
-    constraints = constraints_of(jobs["Spec"])
-    if CONSTRAINT not in constraints and not in_database(jobs["Spec"]):
+    constraints, at_home = constraints_of(jobs["Spec"]), COMPONENT_CONSTRAINTS["jobs"]
+    if at_home not in constraints and not keeps_jobs_in_database(jobs["Spec"]):
         return ""
-    placement = next(constraint for constraint in constraints if constraint != CONSTRAINT)
+    placement = next(constraint for constraint in constraints if constraint != at_home)
     return "" if placement in _DEFAULT_CONSTRAINTS else placement

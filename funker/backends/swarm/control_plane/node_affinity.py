@@ -21,8 +21,8 @@ from funker.backends.swarm.services.placement import eligible_nodes
 from funker.backends.swarm.services.service_reader import desired_replicas
 from funker.backends.swarm.services.tasks import state_of
 
-#: Components whose address is known to clients, or that have a node-local volume.
-COMPONENTS = ("router", "gateway", "caddy", "registry")
+#: Components whose address is known to clients.
+COMPONENTS = ("router", "gateway", "caddy")
 
 #: Followed by a component's name, the node label that keeps the component off that node.
 _LABEL_PREFIX = "funker.avoid."

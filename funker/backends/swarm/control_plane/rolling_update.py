@@ -15,8 +15,9 @@ from typing import Self
 
 from funker.backends.errors import BackendError, ControllerFailed, NoNodeFits
 from funker.backends.swarm import image_distribution
-from funker.backends.swarm.control_plane import component_update, jobs_node, node_affinity
+from funker.backends.swarm.control_plane import component_homes, component_update, node_affinity
 from funker.backends.swarm.control_plane.address import certificate_copies, gateway_return, homes
+from funker.backends.swarm.control_plane.job_store import diagnosis
 from funker.backends.swarm.control_plane.service_writer import check_owners, plan_change
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Node, Service, ServiceSpec, Task
@@ -62,8 +63,7 @@ def check_schedulable(
         return
     nodes = engine.api.nodes()
     for component, spec in specs.items():
-        # The job service may wait for its node to come back. The plan has chosen the HTTPS nodes.
-        if component != "jobs" and homes.HTTPS_NODE.constraint not in constraints_of(spec):
+        if not component_homes.runs_at_home(spec):  # whoever gives it a home has checked that
             eligible = eligible_nodes(spec["TaskTemplate"], nodes)
             _check_nodes(engine, spec, eligible, current.get(component))
 
@@ -143,7 +143,9 @@ class _Step:
     @property
     def has_changed_store(self) -> bool:
         """Whether jobs may have been accepted into a store that the previous spec doesn't use."""
-        is_same = jobs_node.in_database(self.spec) == jobs_node.in_database(self.service["Spec"])
+        is_same = components.keeps_jobs_in_database(self.spec) == components.keeps_jobs_in_database(
+            self.service["Spec"]
+        )
         return self.has_succeeded and not is_same
 
 
@@ -159,10 +161,6 @@ class RollingUpdate:
         self._steps: list[_Step] = []
         self._created: list[str] = []
         self._had_services = False
-
-    @property
-    def has_changed_store(self) -> bool:
-        return any(step.has_changed_store for step in self._steps)
 
     def apply(
         self, specs: Sequence[ServiceSpec], port_conflicts: Mapping[str, Collection[str]]
@@ -210,7 +208,7 @@ class RollingUpdate:
 
     def _update(self, service: Service, spec: ServiceSpec, port_conflicts: Collection[str]) -> None:
         component = components.component_of(service)
-        if component == "caddy" and homes.HTTPS_NODE.constraint in constraints_of(spec):
+        if component == "caddy" and homes.shares_certificates(spec):
             certificate_copies.wait(self._engine)
         step = _Step(service=service, spec=spec)
         if component in node_affinity.COMPONENTS:
@@ -218,7 +216,7 @@ class RollingUpdate:
             nodes = self._engine.api.nodes()
             step.nodes = node_affinity.choose(spec, tasks, nodes, port_conflicts)
             step.previous_nodes = node_affinity.choose(service["Spec"], tasks, nodes, ())
-        step.is_awaited = component != "jobs" or jobs_node.problem(self._engine) is None
+        step.is_awaited = component != "jobs" or diagnosis.problem(self._engine) is None
         report_progress(f"updating the service {spec['Name']}")
         self._steps.append(step)
         self._write(step, spec, step.nodes)

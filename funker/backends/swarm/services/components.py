@@ -7,7 +7,7 @@ from typing import Any, NoReturn
 
 from funker.backends.errors import BackendError, NoController
 from funker.backends.swarm.engine.client import Engine
-from funker.backends.swarm.engine.objects import EndpointSpec, Node, Service
+from funker.backends.swarm.engine.objects import EndpointSpec, Node, Service, ServiceSpec
 from funker.backends.swarm.services.availability import require_undrained
 from funker.backends.swarm.services.service_reader import (
     container_of,
@@ -46,6 +46,11 @@ def component_of(service: Service) -> str:
     """Return the service's component name, such as `router`. Empty for any other service."""
     labels: Mapping[str, str] = container_of(service).get("Labels") or {}
     return labels.get(COMPONENT_LABEL, "")
+
+
+def keeps_jobs_in_database(jobs: ServiceSpec) -> bool:
+    """Whether the job service uses PostgreSQL, and not its volume."""
+    return bool(variables_of(jobs).keys() & {"FUNKER_STORE", "FUNKER_STORE_FILE"})
 
 
 def is_adoptable(service: Service) -> bool:

@@ -199,3 +199,11 @@ def hostname(node: Node) -> str:
 
 def _normalize_architecture(architecture: str) -> str:
     return _ARCHITECTURES.get(architecture, architecture)
+
+
+def require_available(node: Node) -> None:
+    if (state := node_state(node)) != "ready":
+        name = hostname(node)
+        activate = f"Run `docker node update --availability active {name}` first."
+        hint = activate if state in ("drain", "pause") else "Try again when it is back."
+        raise NoNodeFits(f"{name} takes no tasks ({state})", hint=hint)

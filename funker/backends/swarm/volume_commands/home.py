@@ -51,9 +51,6 @@ def set_home(
     def users() -> list[Service]:
         return mounting(engine.api.services(), source)
 
-    if any(map(component_of, users())):
-        hint = "For the job store, use `funker up --jobs-on NODE`, or `--new-jobs`."
-        raise VolumeUnavailable(f"{source} belongs to the controller", hint=hint)
     with operations.hold_all(
         "change of a volume's home", lambda: operation_names([source], users())
     ):
@@ -81,6 +78,8 @@ def set_home(
             report_warning(f"{service['Spec']['Name']} can't start with it: {obstacle}")
     if not (records or users()):
         report_warning(f"nothing has mounted a {describe(source)} so far: see `funker volume ls`")
+    if empty and any(record.component == "jobs" for record in records):
+        start_commands.append("funker up --new-jobs")
     previous = sorted({home.hostname for _, home in left})
     return HomeChange(tuple(previous), tuple(filter(None, start_commands)))
 
@@ -114,8 +113,8 @@ def _stop(engine: Engine, user: Service) -> str:
 
 def _scales(engine: Engine, user: Service) -> bool:
     """Whether Funker sets its replica count."""
-    is_managed = is_function(user) or is_adopted_service(user) or _follows(engine, user)
-    return is_managed and _is_replicated(engine, user)
+    is_managed = is_function(user) or is_adopted_service(user) or home_constraints(user["Spec"])
+    return bool(is_managed) and _is_replicated(engine, user)
 
 
 def _is_replicated(engine: Engine, user: Service) -> bool:
@@ -123,7 +122,9 @@ def _is_replicated(engine: Engine, user: Service) -> bool:
 
 
 def _follows(engine: Engine, user: Service) -> bool:
-    return _is_replicated(engine, user) and bool(home_constraints(user["Spec"]))
+    return _is_replicated(engine, user) and bool(
+        component_of(user) or home_constraints(user["Spec"])
+    )
 
 
 def _require_content(

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from funker.backends.models import VolumeReport
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service
-from funker.backends.swarm.services.components import HOLDER_LABEL, component_of, is_adopted_service
+from funker.backends.swarm.services.components import HOLDER_LABEL, is_adopted_service
 from funker.backends.swarm.services.placement import (
     hostname,
 )
@@ -17,7 +17,6 @@ from funker.backends.swarm.services.service_reader import (
 )
 from funker.backends.swarm.volume_commands.lookup import (
     mounting,
-    with_job_store,
 )
 from funker.backends.swarm.volumes import store
 from funker.backends.swarm.volumes.record import VolumeRecord, constraint_for
@@ -26,7 +25,7 @@ from funker.backends.swarm.volumes.survey import Survey
 
 
 def list_volumes(engine: Engine) -> list[VolumeReport]:
-    homes, services = with_job_store(engine, store.load(engine)), engine.api.services(status=True)
+    homes, services = store.load(engine), engine.api.services(status=True)
     homeless = {
         source
         for service in services
@@ -60,7 +59,6 @@ def _report(
     copies = (found | ((record.copies | record.incomplete) & unknown)) - {*own}
     if not (users or found or copies) and record.node_ids & names.keys() <= listed.keys():
         return None
-    is_job_store = any(map(component_of, users))
     findings = (homes.home_problem(record, home) for home in record.homes)
     problem = next(filter(None, findings), None)
     status = "ok" if record.homes else "each node has its own"
@@ -74,7 +72,7 @@ def _report(
         home.stamp and home.node_id not in _held_on(services, source) for home in record.homes
     ):
         status = "not protected from a prune"
-    elif len(own) > 1 or record.user:
+    elif (len(own) > 1 and not record.component) or record.user:
         status = "split"
     return VolumeReport(
         name=source,
@@ -84,10 +82,8 @@ def _report(
         copy_ages={name: record.describe_copy(name) for name in sorted(copies)},
         incomplete=tuple(sorted(copies & record.incomplete)),
         status=status,
-        problem=str(problem).replace("its", "the", 1)
-        if problem and users and not is_job_store
-        else "",
-        constraint=constraint_for(record.key) if record.homes and not is_job_store else "",
+        problem=str(problem).replace("its", "the", 1) if problem and users else "",
+        constraint=constraint_for(record.key) if record.homes else "",
     )
 
 

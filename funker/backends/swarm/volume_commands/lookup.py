@@ -7,15 +7,13 @@ from collections.abc import Sequence
 from funker.backends.errors import (
     NoNodeFits,
 )
-from funker.backends.swarm.control_plane import jobs_node
-from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import MountSpec, Node, Service
 from funker.backends.swarm.services.components import HOLDER_LABEL, component_of
 from funker.backends.swarm.services.network import STACK
 from funker.backends.swarm.services.placement import (
     hostname,
     is_down,
-    node_state,
+    require_available,
 )
 from funker.backends.swarm.services.service_reader import (
     labels_of,
@@ -58,18 +56,3 @@ def named_node(homes: Homes, name: str) -> Node:
         raise NoNodeFits(f"the swarm has {problem} {name}", hint=hint)
     require_available(named[0])
     return named[0]
-
-
-def require_available(node: Node) -> None:
-    if (state := node_state(node)) != "ready":
-        name = hostname(node)
-        activate = f"Run `docker node update --availability active {name}` first."
-        hint = activate if state in ("drain", "pause") else "Try again when it is back."
-        raise NoNodeFits(f"{name} takes no tasks ({state})", hint=hint)
-
-
-def with_job_store(engine: Engine, homes: Homes) -> Homes:
-    record = jobs_node.volume_record(engine)
-    return (
-        Homes({**homes.records, record.key: record}, homes.moves, homes.nodes) if record else homes
-    )

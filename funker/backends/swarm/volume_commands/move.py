@@ -15,7 +15,6 @@ from funker.backends.errors import (
 )
 from funker.backends.operations.manager import Operations
 from funker.backends.swarm import image_distribution
-from funker.backends.swarm.control_plane import jobs_node
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import MountSpec, Node, Service, Task
 from funker.backends.swarm.rollout.replica_readiness import wait_for_tasks
@@ -28,6 +27,7 @@ from funker.backends.swarm.services.placement import (
     REGISTRY_HINT,
     hostname,
     matching_nodes,
+    require_available,
 )
 from funker.backends.swarm.services.service_reader import (
     constraints_of,
@@ -43,13 +43,11 @@ from funker.backends.swarm.volume_commands.lookup import (
     mounting,
     named_node,
     operation_names,
-    require_available,
-    with_job_store,
 )
-from funker.backends.swarm.volume_commands.switch import is_job_store, switching
+from funker.backends.swarm.volume_commands.switch import switching
 from funker.backends.swarm.volumes import holder, store
 from funker.backends.swarm.volumes.keeper import Keeper
-from funker.backends.swarm.volumes.record import VolumeRecord, constraint_for
+from funker.backends.swarm.volumes.record import COMPONENT_CONSTRAINTS, VolumeRecord, constraint_for
 from funker.backends.swarm.volumes.rule import Homes, describe
 from funker.backends.swarm.volumes.survey import Survey
 
@@ -100,7 +98,7 @@ def move(
 
 
 def _plan(engine: Engine, source: str, destination: Node) -> _Plan:
-    homes, services = with_job_store(engine, store.load(engine)), engine.api.services()
+    homes, services = store.load(engine), engine.api.services()
     if (first := homes.record(source)) is None:
         raise MissingResource(
             f"no {describe(source)} has a home",
@@ -137,6 +135,9 @@ def _origin(plan: _Plan) -> Node:
         if not holder.is_plain(mount):
             hint = f"Stop its users, copy its files yourself, and run {choose}."
             raise VolumeUnavailable(f"the {data} isn't in a directory of Docker's", hint=hint)
+        if record.component and len(record.homes) > 1:
+            hint = "`funker up --https-nodes N` chooses them, and copies the certificates."
+            raise VolumeUnavailable(f"the {data} has several homes", hint=hint)
         is_split = any(each.user and each.source == source for each in plan.homes.records.values())
         if is_split or len(record.homes) != 1:
             hint = f"Choose the copy to keep with {choose} first."
@@ -164,9 +165,12 @@ def _require_able_to_follow(engine: Engine, plan: _Plan, user: Service, destinat
             hint=f"In its stack file, use the placement constraint {' and '.join(sorted(missing))} "
             "instead of one for a node, and deploy that.",
         )
-    if is_function(user) and "@" not in container_of(user)["Image"]:
+    image = container_of(user)["Image"]
+    if image.startswith("sha256:") or (is_function(user) and "@" not in image):
         raise VolumeUnavailable(f"{node} can't get the image of {name}", hint=REGISTRY_HINT)
-    constraints = [text for text in constraints_of(spec) if text != jobs_node.CONSTRAINT]
+    constraints = [
+        text for text in constraints_of(spec) if text not in COMPONENT_CONSTRAINTS.values()
+    ]
     template = spec["TaskTemplate"].copy()
     template["Placement"] = {
         **template.get("Placement", {}),
@@ -212,8 +216,7 @@ def _mark_incomplete(engine: Engine, source: str, node: Node) -> None:
     def mark(record: VolumeRecord) -> VolumeRecord:
         return record.model_copy(update={"incomplete": record.incomplete | {hostname(node)}})
 
-    if not is_job_store(engine, source):
-        store.change(engine, source, mark)
+    store.change(engine, source, mark)
 
 
 def _wait_for_replicas(engine: Engine, users: Sequence[Service], node: str) -> None:

@@ -16,7 +16,6 @@ from funker.backends.errors import (
 from funker.backends.operations.held import enter_phase
 from funker.backends.operations.manager import Operations
 from funker.backends.swarm import node_exclusion
-from funker.backends.swarm.control_plane import jobs_node
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Node, Service
 from funker.backends.swarm.rollout import stop_first
@@ -81,10 +80,7 @@ def conclude(engine: Engine, operation: str) -> None:
             continue
         if record.phase == "switched" and (node := store.load(engine).node(record.destination)):
             for source in record.sources:
-                if is_job_store(engine, source):
-                    jobs_node.assign(engine, node)
-                else:
-                    record_home(engine, source, node)
+                record_home(engine, source, node)
         # The receiver's container protects the copy from a prune until a holder does.
         Keeper(engine, record.sources).settle()
         transfer.remove_services(engine, record.key)
@@ -101,7 +97,9 @@ def record_home(engine: Engine, source: str, node: Node) -> None:
     separate = [each for each in homes.records.values() if each.source == source and each.user]
     others = {home.hostname for record in separate for home in record.homes}
     now = time.time()
-    store.change(engine, source, lambda record: record.moved_to(home_on(node), others, now=now))
+    store.change(
+        engine, source, lambda record: record.moved_to([home_on(node)], now=now, other_homes=others)
+    )
     for record in separate:
         store.remove(engine, record)
     outdated = [HOME_PREFIX + record.key for record in separate]
@@ -135,7 +133,3 @@ def _require_stopped(engine: Engine, users: Sequence[Service]) -> None:
 
 def _has_no_replicas(service: Service) -> bool:
     return desired_replicas(service["Spec"]) == 0
-
-
-def is_job_store(engine: Engine, source: str) -> bool:
-    return (record := jobs_node.volume_record(engine)) is not None and record.source == source

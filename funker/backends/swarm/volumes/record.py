@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+from collections.abc import Sequence, Set
 from datetime import UTC, datetime
 from typing import Literal
 
@@ -12,6 +13,18 @@ from funker.backends.swarm.services.exclusion_label import HOME_PREFIX
 
 #: Format version of both records. Increment it for changes that earlier releases would misread.
 FORMAT = 1
+
+#: The controller's components with a volume, each with the node label that its stack file requires.
+#: A stack file can't name the record's own label, which depends on the stack's name.
+COMPONENT_LABELS = {
+    "jobs": ("funker.jobs", "here"),
+    "registry": ("funker.registry", "here"),
+    "caddy": ("funker.address.v1.https", "true"),
+}
+COMPONENT_CONSTRAINTS = {
+    component: f"node.labels.{name}=={value}"
+    for component, (name, value) in COMPONENT_LABELS.items()
+}
 
 
 def key_of(source: str, user: str = "") -> str:
@@ -49,7 +62,9 @@ class VolumeRecord(Record, frozen=True):
     source: str
     #: Set if the record is for one service only, which has its own copy on other nodes.
     user: str = ""
-    #: There are several only if the volume was in use on several nodes before it had a record.
+    #: Set for a volume of the controller. Its homes get the component's label, too.
+    component: str = ""
+    #: There are several for `--https-nodes`, and if it was in use on several without a record.
     homes: tuple[Home, ...] = ()
     #: The host names of earlier homes.
     copies: frozenset[str] = frozenset()
@@ -66,15 +81,24 @@ class VolumeRecord(Record, frozen=True):
     def node_ids(self) -> set[str]:
         return {home.node_id for home in self.homes}
 
-    def moved_to(self, home: Home, other_homes: set[str], *, now: float) -> VolumeRecord:
-        left = other_homes | {each.hostname for each in self.homes}
+    @property
+    def labels(self) -> dict[str, str]:
+        """The node labels of its homes."""
+        own = [COMPONENT_LABELS[self.component]] if self.component else []
+        return dict([(HOME_PREFIX + self.key, "true"), *own])
+
+    def moved_to(
+        self, homes: Sequence[Home], *, now: float, other_homes: Set[str] = frozenset()
+    ) -> VolumeRecord:
+        """`other_homes` are the host names of those that its users had in records of their own."""
+        names = {home.hostname for home in homes}
+        left = {*other_homes, *(home.hostname for home in self.homes)}
         home_until = self.home_until | dict.fromkeys(left, now)
-        home_until.pop(home.hostname, None)
         changes = {
-            "homes": (home,),
-            "copies": (self.copies | left) - {home.hostname},
-            "home_until": home_until,
-            "incomplete": self.incomplete - {home.hostname},
+            "homes": tuple(homes),
+            "copies": (self.copies | left) - names,
+            "home_until": {name: time for name, time in home_until.items() if name not in names},
+            "incomplete": self.incomplete - names,
         }
         return self.model_copy(update=changes)
 

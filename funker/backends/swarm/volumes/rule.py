@@ -24,7 +24,14 @@ from funker.backends.swarm.services.service_reader import (
     is_function,
     stack_of,
 )
-from funker.backends.swarm.volumes.record import Home, Move, VolumeRecord, constraint_for, key_of
+from funker.backends.swarm.volumes.record import (
+    COMPONENT_CONSTRAINTS,
+    Home,
+    Move,
+    VolumeRecord,
+    constraint_for,
+    key_of,
+)
 from funker.names.canaries import function_of_canary
 from funker.spec.adoption.finding import Finding
 from funker.spec.adoption.labels import shares_volumes
@@ -105,13 +112,18 @@ class Homes:
         records = (self.record(source, user_of(spec)) for source in governed_mounts(spec))
         return [record for record in records if record]
 
+    def of_component(self, component: str) -> VolumeRecord | None:
+        records = self.records.values()
+        return next((each for each in records if each.component == component and each.homes), None)
+
     def node(self, home: Home) -> Node | None:
         return next((node for node in self.nodes if node["ID"] == home.node_id), None)
 
     def allowed(self, spec: ServiceSpec) -> list[Node]:
         """Return the nodes that the spec's other constraints allow."""
         placement = spec["TaskTemplate"].get("Placement") or {}
-        placement = {**placement, "Constraints": constraints_of(spec)}
+        own = [text for text in constraints_of(spec) if text not in COMPONENT_CONSTRAINTS.values()]
+        placement = {**placement, "Constraints": own}
         return matching_nodes({"Placement": placement}, self.nodes)
 
     def with_data(self, spec: ServiceSpec) -> list[Node]:
@@ -157,6 +169,18 @@ class Homes:
         if not home.stamp or ((node := self.node(home)) and not is_down(node)):
             return []
         return [n for n in self.nodes if hostname(n) == home.hostname and not is_down(n)]
+
+    def rejoined(self, home: Home) -> Home:
+        """Return the home with its node's new ID, if that has joined again. It needs no holder.
+
+        A second node with the same name has another address while the first is still listed.
+        """
+        old = self.node(home)
+        for node in self.nodes if old is None or is_down(old) else ():
+            is_same_address = old is None or node["Status"].get("Addr") == old["Status"].get("Addr")
+            if hostname(node) == home.hostname and is_same_address and not is_down(node):
+                return home_on(node)
+        return home
 
     def checked(self, home: Home, source: str, stamps: Stamps) -> Home:
         """Return the home with what the holders report."""

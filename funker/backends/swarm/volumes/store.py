@@ -11,7 +11,6 @@ from funker.backends.labelled_store import Revisions
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Node
 from funker.backends.swarm.services import node_labels
-from funker.backends.swarm.services.exclusion_label import HOME_PREFIX
 from funker.backends.swarm.services.store import SwarmStore
 from funker.backends.swarm.volumes.record import Move, Record, VolumeRecord, key_of
 from funker.backends.swarm.volumes.rule import Homes, Stamps
@@ -71,12 +70,12 @@ def write_labels(engine: Engine, homes: Homes, stamps: Stamps) -> None:
         # A write uses records that are newer than the node's version, or it could undo a move.
         latest = known or load(engine)
         node = next((each for each in latest.nodes if each["ID"] == node["ID"]), node)
-        wanted = {
-            HOME_PREFIX + key: latest.gets_label(record, node, stamps)
-            for key, record in latest.records.items()
-        }
-        kept = {name: text for name, text in labels.items() if name not in wanted}
-        return kept | {name: "true" for name in wanted if wanted[name]}
+        derived = {name for record in latest.records.values() for name in record.labels}
+        result = {name: text for name, text in labels.items() if name not in derived}
+        for record in latest.records.values():
+            if latest.gets_label(record, node, stamps):
+                result |= record.labels
+        return result
 
     for node in homes.nodes:
         if corrected(node, homes, labels := node["Spec"].get("Labels") or {}) != labels:

@@ -1,8 +1,8 @@
 """Decides on the home nodes of the gateway and Caddy: those whose addresses clients know. Pure.
 
-Node labels record the homes, so they outlive the services, and end with `docker node rm`. A node
-stays a home while it is unavailable. Caddy runs only at home, where its certificates are. A gateway
-fails over to another node, and returns.
+A node stays a home while it is unavailable. Caddy's homes are those of its volume, and it runs only
+there. A gateway fails over to another node, and returns. A node label records its home, so that
+outlives the service, and ends with `docker node rm`.
 """
 
 from __future__ import annotations
@@ -14,8 +14,13 @@ from funker.backends.swarm.control_plane import node_affinity
 from funker.backends.swarm.engine.objects import Node, Service, ServiceSpec, Task
 from funker.backends.swarm.services import components
 from funker.backends.swarm.services.placement import eligible_nodes, matching_nodes
-from funker.backends.swarm.services.service_reader import constraints_of, desired_replicas
+from funker.backends.swarm.services.service_reader import (
+    constraints_of,
+    desired_replicas,
+    variables_of,
+)
 from funker.backends.swarm.services.tasks import is_running
+from funker.backends.swarm.volumes.record import COMPONENT_LABELS
 
 
 class Label(NamedTuple):
@@ -36,18 +41,22 @@ _PREFIX = f"funker.address.v{_FORMAT_VERSION}"
 COMPONENTS = ("gateway", "caddy")
 #: Its value is the published port, because another port is another address.
 GATEWAY = Label(f"{_PREFIX}.gateway")
-SINGLE_CADDY = Label(f"{_PREFIX}.caddy")
-#: The nodes of `--https-nodes`. Only `funker up` chooses them.
-HTTPS_NODE = Label(f"{_PREFIX}.https")
+HTTPS_NODE = Label(*COMPONENT_LABELS["caddy"])
 
-MOVE_CADDY = "`FUNKER_CADDY_PLACEMENT=node.hostname==NODE funker up`"
+MOVE_CADDY = "`funker volume move funker_caddy NODE`"
+#: For a node that is lost. Caddy then orders its certificates again.
+REPLACE_CADDY = "`funker volume home funker_caddy NODE --empty --force`"
 
 
 def label_of(service: Service) -> Label:
     if components.component_of(service) == "gateway":
         return Label(GATEWAY.name, str(components.published_port(service)))
-    is_shared = HTTPS_NODE.constraint in constraints_of(service["Spec"])
-    return HTTPS_NODE if is_shared else SINGLE_CADDY
+    return HTTPS_NODE
+
+
+def shares_certificates(caddy: ServiceSpec) -> bool:
+    """Whether the spec is that of compose.https-nodes.yaml."""
+    return "SEVERAL_NODES_CADDYFILE" in variables_of(caddy)
 
 
 def allowed_nodes(spec: ServiceSpec, nodes: Sequence[Node]) -> list[Node]:
@@ -81,12 +90,3 @@ def for_new_gateway(
     available = eligible_nodes(spec["TaskTemplate"], label_of({"Spec": spec}).nodes(nodes))
     node_ids = [node["ID"] for node in available if node["ID"] not in port_conflicts]
     return node_ids if len(node_ids) >= (desired_replicas(spec) or 1) else []
-
-
-def pinned_constraints(caddy: ServiceSpec, home: Node, nodes: Sequence[Node]) -> list[str]:
-    """Return Caddy's constraints, with one for `home` if the swarm could choose another node."""
-    constraints = constraints_of(caddy)
-    allowed = allowed_nodes(caddy, nodes)
-    if home in allowed and len(allowed) > 1:
-        constraints.insert(-1, f"node.id=={home['ID']}")  # the last is FUNKER_CADDY_PLACEMENT
-    return constraints

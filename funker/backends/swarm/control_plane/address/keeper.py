@@ -1,4 +1,4 @@
-"""Records the home nodes of the gateway and Caddy, and reports the addresses that are down.
+"""Records the home nodes of the controller's components, and reports the addresses that are down.
 
 The reconciler does this continuously, which covers `docker stack deploy` and nodes that join later.
 """
@@ -7,24 +7,27 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from funker.backends.errors import ControllerFailed
 from funker.backends.swarm import stranded_tasks
+from funker.backends.swarm.control_plane import component_homes
 from funker.backends.swarm.control_plane.address import (
     certificate_copies,
     gateway_return,
     homes,
     serving,
 )
+from funker.backends.swarm.control_plane.job_store import creation
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Node, Service
 from funker.backends.swarm.services import components, node_labels
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import STACK_LABEL
 from funker.backends.swarm.services.placement import hostname, node_state
-from funker.backends.swarm.services.service_reader import constraints_of, is_updating
+from funker.backends.swarm.services.service_reader import desired_replicas, is_updating
 from funker.backends.swarm.storage.error_log import ErrorLog
+from funker.backends.swarm.volumes.record import COMPONENT_LABELS
 from funker.protocol.status import HealthReport
 from funker.telemetry.function_conditions import DOWN_THRESHOLD_S
 
@@ -33,21 +36,25 @@ CHECK_INTERVAL_S = 5.0
 _RETRY_DELAY_S = 60.0
 
 
-def record(engine: Engine, service: Service) -> bool:
-    """Label the service's home nodes, and pin a single Caddy. Returns whether that pin is new."""
-    label = homes.label_of(service)
-    if label == homes.HTTPS_NODE or gateway_return.is_unfinished(service):
-        return False
-    nodes: list[Node] = engine.api.nodes()
-    chosen = homes.choose(service, homes.running_tasks(Services(engine).tasks(service)), nodes)
-    node_labels.assign(engine, *label, node_ids=[node["ID"] for node in chosen])
-    if label != homes.SINGLE_CADDY or len(chosen) != 1:
-        return False
-    current = constraints_of(service["Spec"])
-    pinned = homes.pinned_constraints(service["Spec"], chosen[0], nodes)
-    if pinned != current:
-        stranded_tasks.swap_constraints(engine, service, current, pinned)
-    return pinned != current
+def record(engine: Engine, gateway: Service) -> None:
+    """Label the gateway's home nodes."""
+    if not gateway_return.is_unfinished(gateway):
+        running_on = homes.running_tasks(Services(engine).tasks(gateway))
+        chosen = homes.choose(gateway, running_on, engine.api.nodes())
+        node_labels.assign(engine, *homes.label_of(gateway), node_ids=[n["ID"] for n in chosen])
+
+
+def keep_volumes(engine: Engine, controller: Mapping[str, Service]) -> None:
+    """Give the components of a stack deploy their homes, and restore the labels of all homes."""
+    specs = {component: service["Spec"] for component, service in controller.items()}
+    for component, spec in specs.items():
+        if component not in COMPONENT_LABELS or not component_homes.runs_at_home(spec):
+            continue
+        if component != "jobs":
+            count = desired_replicas(spec) if homes.shares_certificates(spec) else 1
+            component_homes.fill(engine, spec, count or 1)
+        elif specs.keys() >= {"reconciler", "router"} and not component_homes.current(engine, spec):
+            creation.ensure(engine, specs)
 
 
 def gateway_addresses(engine: Engine) -> list[str]:
@@ -70,9 +77,10 @@ def outages(
     """Yield a report for each home node that isn't in `running_on`. Pure."""
     label = homes.label_of(service)
     is_gateway = components.component_of(service) == "gateway"
-    if not (is_gateway or homes.allowed_nodes(service["Spec"], nodes)):
-        hint = f"choose one with {homes.MOVE_CADDY}"
-        yield HealthReport("address", why="HTTPS is down, because Caddy has no node", hint=hint)
+    count, wanted = len(label.nodes(nodes)), desired_replicas(service["Spec"]) or 0
+    if not is_gateway and count < wanted:
+        why = f"Caddy has {count} of {wanted} nodes for HTTPS"
+        yield HealthReport("address", why=why, hint="`funker up` chooses others")
     for node in label.nodes(nodes):
         if node["ID"] in running_on:
             continue
@@ -82,8 +90,8 @@ def outages(
         elif is_gateway:
             release = f"docker node update --label-rm {label.name} {name}"
             hint = f"bring the node back, or give up the address: `{release}`"
-        elif label == homes.SINGLE_CADDY:
-            hint = f"bring the node back, or move Caddy: {homes.MOVE_CADDY}"
+        elif not homes.shares_certificates(service["Spec"]):
+            hint = f"bring the node back, or give it up: {homes.REPLACE_CADDY}"
         else:
             hint = "bring the node back, and keep it out of DNS until then"
         address = "the gateway's address" if is_gateway else "the HTTPS address"
@@ -146,8 +154,11 @@ class AddressKeeper:
             if component in homes.COMPONENTS and components.ports(service)
         }
         reports: list[HealthReport] = []
+        with self._errors.attempt("keep the controller with its volumes"):
+            keep_volumes(engine, controller)
+        if "gateway" in published:
+            record(engine, published["gateway"])
         for service in published.values():
-            record(engine, service)
             reports += outages(service, self._serving_nodes(service), engine.api.nodes())
         if sync := controller.get(components.CADDY_SYNC):
             reports += certificate_copies.health_reports(engine, sync)

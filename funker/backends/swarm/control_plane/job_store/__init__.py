@@ -1,6 +1,8 @@
-"""Changes of a swarm's job store, for `funker.backends.job_stores`.
+"""The job store on a swarm.
 
-change       warns of jobs that stay behind, or moves them and switches the job service
-url_secrets  keeps the URL of each PostgreSQL store in a secret of its own
-helper       runs programs beside the stores, as a temporary service
+creation     creates the store in its volume
+diagnosis    explains why the job service can't run
+change       the swarm's part of `funker.backends.job_stores`, for `funker up --move-jobs`
+helper       runs a program where both stores are reachable
+url_secrets  keeps the URLs of PostgreSQL stores
 """

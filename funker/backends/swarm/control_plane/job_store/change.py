@@ -15,16 +15,17 @@ from funker.backends import job_stores
 from funker.backends.errors import BackendError, ControllerFailed
 from funker.backends.job_stores import DEFAULT, Action, StoreHistory, StoreReport
 from funker.backends.labelled_store import Item
-from funker.backends.swarm.control_plane import compose, jobs_node, saved_settings, secrets
-from funker.backends.swarm.control_plane.job_store import helper, url_secrets
+from funker.backends.swarm.control_plane import component_homes, compose, saved_settings, secrets
+from funker.backends.swarm.control_plane.job_store import creation, helper, url_secrets
 from funker.backends.swarm.engine.client import Engine
-from funker.backends.swarm.engine.objects import Node, Service, ServiceSpec
+from funker.backends.swarm.engine.objects import Service, ServiceSpec
 from funker.backends.swarm.services import components
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import NETWORK, STACK, funker_network_id
 from funker.backends.swarm.services.placement import eligible_nodes, hostname, node_state
 from funker.backends.swarm.services.service_reader import container_of
 from funker.backends.swarm.services.store import SwarmStore
+from funker.backends.swarm.volumes import store as volume_store
 from funker.progress_log import report_progress, report_warning
 from funker.spec import SpecError
 
@@ -52,28 +53,32 @@ class SwarmJobStores:
         )
         saved = saved_settings.load(engine)
         self._stored = StoreHistory.from_json(saved[_SETTING]) if _SETTING in saved else None
-        self._is_first_up = self._service is None and "jobs" not in saved
-        #: For a move into the volume: its node.
-        self._new_node: Node | None = None
+        self._is_first_up = not (
+            self._service or self._stored or volume_store.load(engine).of_component("jobs")
+        )
         self._has_switched = False
-
-    @property
-    def has_chosen_node(self) -> bool:
-        """Whether a move has applied the user's choice of the volume's node."""
-        return self._has_switched and self._new_node is not None
 
     @property
     def may_change(self) -> bool:
         """Whether the job service may get another store. Its secret can't change while it runs."""
         if self._service is None:
             return not self._is_first_up
-        was_in_database = jobs_node.in_database(self._service["Spec"])
-        return was_in_database != jobs_node.in_database(self._specs["jobs"])
+        was_in_database = components.keeps_jobs_in_database(self._service["Spec"])
+        return was_in_database != components.keeps_jobs_in_database(self._specs["jobs"])
 
-    @property
-    def leaves_database(self) -> bool:
-        was_in_database = self._stored is not None and self._stored.in_use != DEFAULT
-        return was_in_database and not jobs_node.in_database(self._specs["jobs"])
+    def give_home(self, *, new_jobs: bool) -> list[str]:
+        """Give a store in the volume its home. Return a line if that is new and worth telling."""
+        engine = self._engine
+        if not component_homes.runs_at_home(self._specs["jobs"]):
+            return []
+        before = volume_store.load(engine)
+        if new_jobs:
+            leaves_database = self._stored is not None and self._stored.in_use != DEFAULT
+            node = creation.replace_lost(engine, self._specs, keeps_jobs=leaves_database)
+        else:
+            node = creation.ensure(engine, self._specs)
+        is_news = new_jobs or (len(before.nodes) > 1 and not before.of_component("jobs"))
+        return [f"jobs are kept on {hostname(node)}"] if is_news else []
 
     def require_no_jobs_left(self) -> None:
         """Raises `ControllerFailed`. The network must exist."""
@@ -95,12 +100,14 @@ class SwarmJobStores:
         history = self._stored or StoreHistory(in_use=store if self._is_first_up else DEFAULT)
         job_stores.warn_of_jobs_left(self, history, store)
 
-    def move_jobs(self, choice: jobs_node.StoreChoice) -> list[str]:
+    def move_jobs(self) -> list[str]:
         """Move the jobs, and replace the secret and the job service. The network must exist."""
         try:
             of_secret = self._store_of_secret()
             history = self._stored or StoreHistory(in_use=DEFAULT)
-            is_in_volume = self._service and not jobs_node.in_database(self._service["Spec"])
+            is_in_volume = self._service and not components.keeps_jobs_in_database(
+                self._service["Spec"]
+            )
             in_use = DEFAULT if is_in_volume else of_secret
             if self._service is None and self._stored:
                 in_use = self._stored.in_use
@@ -109,7 +116,7 @@ class SwarmJobStores:
             if self._url is not None:
                 store = url_secrets.add(self._engine, self._url) if self._url else DEFAULT
             if store == DEFAULT and history.switched_to(store).earlier:
-                self._new_node = jobs_node.node_for_volume(self._engine, self._specs, choice)
+                creation.ensure(self._engine, self._specs)
             lines = job_stores.move_jobs(self, history, store)
             if store != of_secret and not self._has_switched:
                 self.switch(store)  # the controller is down, and its last store is the new one
@@ -132,7 +139,7 @@ class SwarmJobStores:
                 self._engine,
                 self._specs["jobs"],
                 ["env", *variables, "python3", "-m", job_stores.PROGRAM, action],
-                node_id=self._node_id(is_from_volume=old == DEFAULT),
+                node_id=self._node_id(needs_volume=DEFAULT in (old, new)),
                 network_id=funker_network_id(self._engine.api.networks()),
                 secrets=[copies[store] for store in (old, new) if store],
                 on_line=job_stores.show_progress,
@@ -167,12 +174,8 @@ class SwarmJobStores:
         if secret and self._store_of_secret() != store:
             SwarmStore(self._engine).remove(secret)
         self._has_switched = True
-        if store != DEFAULT:
-            if self._url:
-                secrets.ensure_store_secret(self._engine, self._url)
-            jobs_node.label_node(self._engine, self._specs, jobs_node.StoreChoice())
-        elif self._new_node:
-            jobs_node.assign(self._engine, self._new_node)
+        if store != DEFAULT and self._url:
+            secrets.ensure_store_secret(self._engine, self._url)
 
     def _old_spec(self) -> ServiceSpec:
         """Return the previous spec with the new image, because the store may have been migrated."""
@@ -200,11 +203,14 @@ class SwarmJobStores:
             return self._url
         return helper.read_secret(self._engine, self._specs["jobs"], secret, self._local_node_id())
 
-    def _node_id(self, *, is_from_volume: bool) -> str:
-        """Return the node for the helper: the one with the volume, if a store is in one."""
-        node = jobs_node.node_with_volume(self._engine) if is_from_volume else self._new_node
-        if node is None:
+    def _node_id(self, *, needs_volume: bool) -> str:
+        """Return the node for the helper: the volume's home, if a store is in that."""
+        homes = volume_store.load(self._engine)
+        if not (needs_volume and (record := homes.of_component("jobs"))):
             return self._local_node_id()
+        (home,) = record.homes
+        if (node := homes.node(home)) is None:
+            raise ControllerFailed(f"the volume's node {home.hostname} has left the swarm")
         if not eligible_nodes({}, [node]):
             raise ControllerFailed(f"the volume's node {hostname(node)} is {node_state(node)}")
         return str(node["ID"])

@@ -13,22 +13,22 @@ from funker.backends.controller_settings import without_defaults
 from funker.backends.errors import BackendError
 from funker.backends.swarm.control_plane import (
     backup_service,
+    component_homes,
     compose,
     current_settings,
-    jobs_node,
     readiness,
     rolling_update,
     saved_settings,
     secrets,
 )
 from funker.backends.swarm.control_plane.address import certificate_copies, homes
+from funker.backends.swarm.control_plane.job_store import diagnosis
 from funker.backends.swarm.control_plane.job_store.change import SwarmJobStores
 from funker.backends.swarm.control_plane.rolling_update import RollingUpdate
 from funker.backends.swarm.control_plane.up import checks, https_nodes, kept_image
 from funker.backends.swarm.control_plane.up.plan import Plan
 from funker.backends.swarm.engine.client import Engine
-from funker.backends.swarm.engine.objects import Service, ServiceSpec
-from funker.backends.swarm.services import components, node_labels
+from funker.backends.swarm.services import components
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import (
     NETWORK,
@@ -50,33 +50,24 @@ _BLOCKED_JOBS_TIMEOUT_S = 3.0
 def apply(engine: Engine, plan: Plan) -> list[str]:
     """Update the controller, and wait until it is ready. Returns a line for each change."""
     config, specs = plan.options.config, plan.specs
-    with _secrets_stored(engine, plan), _https_nodes_labelled(engine, plan):
+    with _secrets_stored(engine, plan), _https_nodes_recorded(engine, plan):
         rolling_update.prepare(engine, specs, plan.state.services)
         port_conflicts = checks.check_ports(engine, plan)
         lines = [*checks.test_backups(engine, plan), *checks.test_urls(engine, plan)]
         stores = SwarmJobStores(engine, plan.stack, plan.state.services, config.store_url)
-        choice = jobs_node.StoreChoice(
-            node=config.jobs_node, new=config.new_jobs, keeps_existing=stores.leaves_database
-        )
         if config.move_jobs:
             lines += _ensure_networks(engine, plan, ())[1]  # the database may be on one
-            lines += stores.move_jobs(choice)
-            if stores.has_chosen_node:
-                choice = jobs_node.StoreChoice()
+            lines += stores.move_jobs()
         elif stores.may_change and not config.new_jobs:
             lines += _ensure_networks(engine, plan, ())[1]
             stores.require_no_jobs_left()
-        lines += jobs_node.label_node(engine, specs, choice)
+        lines += stores.give_home(new_jobs=config.new_jobs)
         before = components.services_by_component(engine)
-        with (
-            RollingUpdate(engine) as update,
-            _jobs_label_restored(engine, update, before, specs),
-            engine.errors(),
-        ):
+        with RollingUpdate(engine) as update, engine.errors():
             lines += _write_services(engine, plan, update, port_conflicts)
             if not before.keys() & specs.keys():
                 _save_settings(engine, plan)  # so that a retry can resume a failed first `up`
-            are_jobs_blocked = jobs_node.problem(engine) is not None
+            are_jobs_blocked = diagnosis.problem(engine) is not None
             unneeded = [*map(components.component_of, plan.obsolete_services)]
             readiness.wait(engine, skip=[*unneeded, "jobs"] if are_jobs_blocked else unneeded)
             if plan.shares_certificates:
@@ -91,7 +82,7 @@ def apply(engine: Engine, plan: Plan) -> list[str]:
             stores.warn_of_jobs_left()
         timeout_s = _BLOCKED_JOBS_TIMEOUT_S if are_jobs_blocked else JOBS_READY_TIMEOUT_S
         if not readiness.job_service_responds(engine, timeout_s):
-            raise jobs_node.problem(engine) or readiness.unresponsive_jobs_error(engine)
+            raise diagnosis.problem(engine) or readiness.unresponsive_jobs_error(engine)
         readiness.wait_for_gateways(engine)
         backup_service.stop_if_outdated(engine, specs["reconciler"])
     if plan.has_new_https_nodes:
@@ -129,24 +120,26 @@ def _secrets_stored(engine: Engine, plan: Plan) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def _https_nodes_labelled(engine: Engine, plan: Plan) -> Iterator[None]:
-    """Label the new HTTPS nodes for a block. Former ones keep their label until it succeeds."""
-    if "caddy" not in plan.specs:  # the labels still show where the certificates are
+def _https_nodes_recorded(engine: Engine, plan: Plan) -> Iterator[None]:
+    """Add Caddy's new homes for a block. Former ones stay until it succeeds."""
+    if (
+        spec := plan.specs.get("caddy")
+    ) is None:  # the record still says where the certificates are
         yield
         return
-    before = {node["ID"] for node in homes.HTTPS_NODE.nodes(plan.state.nodes)}
-    after = {node["ID"] for node in plan.https_nodes if plan.shares_certificates}
+    before = homes.HTTPS_NODE.nodes(plan.state.nodes)
+    added = [node for node in plan.https_nodes if node not in before]
     try:
-        node_labels.assign(engine, *homes.HTTPS_NODE, node_ids=before | after)
+        component_homes.assign(engine, spec, [*before, *added])
         yield
     finally:
         caddy = components.services_by_component(engine).get("caddy")
         # An error may come after the update, which then isn't rolled back.
         is_applied = caddy and (
-            caddy["Spec"]["Mode"] == plan.specs["caddy"]["Mode"]
-            and {*constraints_of(caddy["Spec"])} >= {*constraints_of(plan.specs["caddy"])}
+            caddy["Spec"]["Mode"] == spec["Mode"]
+            and {*constraints_of(caddy["Spec"])} >= {*constraints_of(spec)}
         )
-        node_labels.assign(engine, *homes.HTTPS_NODE, node_ids=after if is_applied else before)
+        component_homes.assign(engine, spec, plan.https_nodes if is_applied else before)
 
 
 def _remove_secrets(store: SwarmStore, names: Collection[str]) -> None:
@@ -209,21 +202,3 @@ def _save_settings(engine: Engine, plan: Plan) -> None:
     current = current_settings.read_settings(components.services(engine))
     settings = without_defaults({**plan.options.config.settings, **current})
     saved_settings.save(engine, {"settings": settings})
-
-
-@contextlib.contextmanager
-def _jobs_label_restored(
-    engine: Engine,
-    update: RollingUpdate,
-    before: Mapping[str, Service],
-    specs: Mapping[str, ServiceSpec],
-) -> Iterator[None]:
-    """If a switch to PostgreSQL fails, pin the job service to its volume's node again."""
-    previous = {**specs, **{component: service["Spec"] for component, service in before.items()}}
-    is_switch = jobs_node.in_database(specs["jobs"]) and not jobs_node.in_database(previous["jobs"])
-    try:
-        yield
-    except BaseException:
-        if is_switch and not update.has_changed_store:
-            jobs_node.label_node(engine, previous, jobs_node.StoreChoice())
-        raise

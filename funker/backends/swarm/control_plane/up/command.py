@@ -17,6 +17,7 @@ from funker.backends.controller_plan import OptionsPlan
 from funker.backends.errors import BackendError, NodesNotReady
 from funker.backends.swarm.control_plane import (
     builtin_registry,
+    component_homes,
     mtu_change,
     node_affinity,
     registry_auth,
@@ -64,7 +65,7 @@ def up(
         gateway_return.wait(engine)
         node_affinity.clear(engine)
         job_store_helper.remove_leftover(engine)
-        is_newly_pinned = _record_homes(engine)
+        _record_homes(engine)
         state = replace(state, nodes=engine.api.nodes())
         images = ImageProvider(engine, options.config, state.services)
         # The registry comes first, because the plan needs the digest of the image in it.
@@ -74,18 +75,16 @@ def up(
         lines += apply.apply(engine, desired)
         _record_homes(engine)
         _warn_of_displaced_gateways(engine)
-        if lines or is_newly_pinned:
+        if lines:
             lines += _describe_addresses(engine, desired)
     return [*lines, desired.warning] if lines and desired.warning else lines
 
 
-def _record_homes(engine: Engine) -> bool:
-    """Record the nodes of the published addresses. Returns whether that has pinned Caddy."""
-    is_newly_pinned = False
-    for component, service in components.services_by_component(engine).items():
-        if component in homes.COMPONENTS and components.addresses(engine, component):
-            is_newly_pinned |= keeper.record(engine, service)
-    return is_newly_pinned
+def _record_homes(engine: Engine) -> None:
+    """Record the nodes of the gateway's addresses, and restore the labels of the other homes."""
+    component_homes.repair(engine)
+    if components.addresses(engine, "gateway"):
+        keeper.record(engine, components.services_by_component(engine)["gateway"])
 
 
 def _warn_of_displaced_gateways(engine: Engine) -> None:
@@ -104,7 +103,7 @@ def _describe_addresses(engine: Engine, desired: plan.Plan) -> Iterator[str]:
         yield f"functions have URLs: http://{address}/function/NAME"
     hosts = sorted(address.rpartition(":")[0] for address in components.addresses(engine, "caddy"))
     if hosts and len(nodes) > 1 and not desired.shares_certificates:
-        home = https_nodes.names(homes.SINGLE_CADDY.nodes(nodes))
+        home = https_nodes.names(desired.https_nodes)
         yield f"Caddy stays on {home}; {homes.MOVE_CADDY} moves it"
     if hosts:
         yield f"functions with a host name have HTTPS, if the name leads to {' or '.join(hosts)}"
@@ -133,7 +132,7 @@ def dry_run(
         lookup = ImageLookup(engine, options.config, state.services)
         registry = None
         if "FUNKER_WITH_REGISTRY" in options.config.settings:
-            registry = builtin_registry.desired_stack(engine, lookup)
+            registry = builtin_registry.desired_stack(lookup)
         desired = plan.plan_stack(options, state, lookup.for_stack())
         rolling_update.check_schedulable(engine, desired.specs, state.services)
         failing = node_agents.warn_of_failures(engine)

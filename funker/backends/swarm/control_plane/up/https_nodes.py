@@ -13,33 +13,28 @@ from funker.backends.swarm.services.placement import hostname, node_state
 def choose(
     count: int, *, allowed: Sequence[Node], nodes: Sequence[Node], local_node_id: str
 ) -> list[Node]:
-    """Return `count` of the `allowed` nodes, or none to let the swarm place a single Caddy.
+    """Return `count` of the `allowed` nodes. Raises `NoNodeFits`."""
+    current = homes.HTTPS_NODE.nodes(nodes)
 
-    Raises `NoNodeFits`.
-    """
-    first_home = homes.SINGLE_CADDY.nodes(nodes)
-    current = homes.HTTPS_NODE.nodes(nodes) or first_home
-
-    def preference(node: Node) -> tuple[bool, bool, bool, str]:
-        # A restore writes the certificates to the local node.
-        is_local = node["ID"] == local_node_id
-        return not _is_ready(node), node not in first_home, not is_local, hostname(node)
+    def preference(node: Node) -> tuple[bool, bool, str]:
+        return not _is_ready(node), node["ID"] != local_node_id, hostname(node)
 
     ranked = sorted(allowed, key=preference)
     kept = [node for node in ranked if node in current][:count]
-    if count == 1 and not kept:
-        return []
     if current and not any(map(_is_ready, kept)):
         reason = "unavailable" if kept else "excluded by the placement"
         raise NoNodeFits(
             f"the HTTPS address and the certificates are on {names(kept or current)}: {reason}",
-            hint="Bring that node back. Or move Caddy, which then orders its certificates again: "
-            "`FUNKER_CADDY_PLACEMENT=node.hostname==NODE funker up --https-nodes 1`.",
+            hint=f"To take them along, run {homes.MOVE_CADDY} while that node is available and "
+            f"allowed. To have Caddy order them again: {homes.REPLACE_CADDY}.",
         )
     chosen = [*kept, *(node for node in ranked if node not in current and _is_ready(node))][:count]
+    if not chosen:
+        hint = "See `docker node ls`, FUNKER_PLACEMENT and FUNKER_CADDY_PLACEMENT."
+        raise NoNodeFits("the swarm has no available node for Caddy", hint=hint)
     if len(chosen) < count:
         raise NoNodeFits(
-            f"--https-nodes {count} needs {count} nodes, and can use {names(chosen) or 'none'}",
+            f"--https-nodes {count} needs {count} nodes, and can use {names(chosen)}",
             hint="Each has to be available, to get the controller's image (`--with-registry`), and "
             "to match FUNKER_PLACEMENT and FUNKER_CADDY_PLACEMENT. An empty variable discards its "
             f"saved value: `FUNKER_CADDY_PLACEMENT= funker up --https-nodes {count}`.",

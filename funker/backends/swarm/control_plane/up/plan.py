@@ -76,7 +76,7 @@ class Plan:
     proxy_network_ids: Sequence[str]
     #: Explains why the controller is pinned to one node, if it is.
     warning: str
-    #: The nodes that serve HTTPS. Empty without HTTPS, or if the swarm chooses Caddy's node.
+    #: The nodes that serve HTTPS. Empty without HTTPS.
     https_nodes: Sequence[Node] = ()
 
     @property
@@ -133,9 +133,6 @@ class Plan:
         yield from (f"create the secret {name}" for name in missing_keys)
         if config.store_url and (config.move_jobs or not state.store_secret):
             yield "store the job store's URL"
-        if config.jobs_node or config.new_jobs:
-            store = "an empty job store" if config.new_jobs else "the job store"
-            yield f"use {store}" + (f" on {config.jobs_node}" if config.jobs_node else "")
         if self.has_new_https_nodes:
             yield f"serve HTTPS on {https_nodes.names(self.https_nodes)}"
         for spec in specs:
@@ -215,6 +212,7 @@ def plan_stack(options: OptionsPlan, state: SwarmState, images: StackImages) -> 
     leaves_database = config.move_jobs and config.store_url == ""
     if config.store_url or (state.store_secret and not leaves_database):
         files.append("compose.postgresql.yaml")
+        variables["FUNKER_JOBS_NODES"] = variables["FUNKER_PLACEMENT"] or "node.platform.os==linux"
     stack = compose.load([packaged.text(name) for name in files], variables)
     for secret in options.secrets.values():
         if secret.after and (service := stack["services"].get(secret.file.component)):
@@ -247,20 +245,15 @@ def plan_stack(options: OptionsPlan, state: SwarmState, images: StackImages) -> 
 
 
 def _place_caddy(stack: compose.File, state: SwarmState) -> list[Node]:
-    """Return `Plan.https_nodes`, and pin a single Caddy to its node. Raises `NoNodeFits`."""
+    """Return `Plan.https_nodes`. Raises `NoNodeFits`."""
     specs = compose.specs_by_component(stack, STACK)
-    deploy = stack["services"]["caddy"]["deploy"]
-    chosen = https_nodes.choose(
-        int(deploy["replicas"]),
+    return https_nodes.choose(
+        int(stack["services"]["caddy"]["deploy"]["replicas"]),
         # `caddy-sync` has Caddy's constraints, and those of the controller's image.
         allowed=homes.allowed_nodes(specs.get(components.CADDY_SYNC, specs["caddy"]), state.nodes),
         nodes=state.nodes,
         local_node_id=state.info["Swarm"]["NodeID"],
     )
-    if len(chosen) == 1:
-        constraints = homes.pinned_constraints(specs["caddy"], chosen[0], state.nodes)
-        deploy["placement"]["constraints"] = constraints
-    return chosen
 
 
 def _gateway_port(http: str) -> str:

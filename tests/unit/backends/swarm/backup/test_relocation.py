@@ -92,10 +92,9 @@ def test_settings_fit_the_new_swarm_and_pause_it():
         "FUNKER_HTTP": "8080",
         "FUNKER_GATEWAYS": "2",
         "FUNKER_PLACEMENT": "node.role==manager",
-        "FUNKER_CADDY_PLACEMENT": "node.hostname==three",
         "FUNKER_PAUSED": "1",
     }
-    assert len(moved.warnings) == 3
+    assert len(moved.warnings) == 2
 
 
 def test_https_stays_on_as_many_nodes_as_the_new_swarm_has():

@@ -20,7 +20,7 @@ ELSEWHERE = {
     "the archive's controller_image": ["FUNKER_IMAGE"],
     "the new node": ["FUNKER_DOCKER_SOCKET", "FUNKER_REGISTRY_PLACEMENT"],
     "a secret": ["FUNKER_TLS_KEY", *(n for n, row in CONTROLLER_SETTINGS.items() if row.secret)],
-    "nowhere: they apply once": ["FUNKER_JOBS_ON", "FUNKER_NEW_JOBS", "FUNKER_MOVE_JOBS"],
+    "nowhere: they apply once": ["FUNKER_NEW_JOBS", "FUNKER_MOVE_JOBS"],
 }
 #: Values for the settings that don't take `7`.
 VALUES = {

@@ -60,7 +60,7 @@ def test_a_home_changes_only_with_the_settings(recorded, running, variables, exp
 
 
 def choose_https_nodes(count, current, down="", allowed="abcd"):
-    swarm = nodes(homes.HTTPS_NODE if len(current) > 1 else homes.SINGLE_CADDY, current, down)
+    swarm = nodes(homes.HTTPS_NODE, current, down)
     allowed = [node for node in swarm if node["ID"] in allowed]
     return ids(https_nodes.choose(count, allowed=allowed, nodes=swarm, local_node_id="c"))
 
@@ -68,9 +68,8 @@ def choose_https_nodes(count, current, down="", allowed="abcd"):
 @pytest.mark.parametrize(
     ("count", "current", "options", "expected"),
     [
-        (1, "", {}, ""),
+        (1, "", {}, "c"),
         (1, "d", {}, "d"),
-        (1, "d", {"down": "d", "allowed": "a"}, ""),
         (2, "", {}, "ac"),
         (3, "d", {"down": "a"}, "bcd"),
         (3, "abd", {"down": "a"}, "abd"),
@@ -86,6 +85,7 @@ def test_https_keeps_its_nodes(count, current, options, expected):
     ("count", "options", "message"),
     [
         (1, {"down": "d"}, "on d: unavailable"),
+        (1, {"allowed": "a"}, "on d: excluded"),
         (3, {"down": "d"}, "on d: unavailable"),
         (3, {"allowed": "abc"}, "on d: excluded"),
         (3, {"allowed": "d"}, "needs 3 nodes, and can use d"),
@@ -102,7 +102,7 @@ def test_https_does_not_leave_its_certificates_behind(count, options, message):
         ("gateway", "a", "b", []),
         ("gateway", "b", "a", ["--label-rm funker.address.v1.gateway a"]),
         ("gateway", "b", "", ["docker service ps"]),
-        ("caddy", "", "a", ["FUNKER_CADDY_PLACEMENT"]),
+        ("caddy", "", "a", ["funker volume home funker_caddy"]),
     ],
 )
 def test_only_a_home_without_a_replica_is_reported(component, running, down, hints):
@@ -119,15 +119,9 @@ def swarm():
         yield swarm
 
 
-def test_the_caddy_of_an_existing_installation_is_pinned_where_it_runs(swarm):
-    services = Services(swarm.engine)
-    services.create(service("caddy")["Spec"])
-    assert keeper.record(swarm.engine, services.existing("funker_caddy"))
-    caddy = services.existing("funker_caddy")
-    (home,) = matching_nodes(caddy["Spec"]["TaskTemplate"], swarm.nodes)
-    assert home["ID"] in homes.running_tasks(services.tasks(caddy))
-    assert current_settings.read_settings([caddy])["FUNKER_CADDY_PLACEMENT"] == ""
-    assert not keeper.record(swarm.engine, caddy)
+def test_a_caddy_whose_node_has_left_is_reported():
+    (report,) = keeper.outages(service("caddy"), "", nodes(homes.HTTPS_NODE, ""))
+    assert report.why == "Caddy has 0 of 1 nodes for HTTPS"
 
 
 def test_an_interrupted_return_leaves_no_replica_and_no_restriction(swarm, monkeypatch):

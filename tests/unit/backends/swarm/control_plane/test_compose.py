@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from funker import packaged
-from funker.backends.swarm.control_plane import compose, jobs_node
+from funker.backends.swarm.control_plane import compose
 from funker.backends.swarm.control_plane.compose import ResourceIds
 from funker.backends.swarm.services.log_rotation import LOG_DRIVER
 from funker.protocol.defaults import PROXY_PORT
@@ -209,7 +209,7 @@ def test_jobs_in_postgresql_get_the_url_as_a_secret_and_can_have_several_process
 def test_a_placement_moves_all_components_except_the_job_service() -> None:
     services = specs("compose.yaml", FUNKER_PLACEMENT="node.id==abc")
     jobs = services.pop("funker_jobs")["TaskTemplate"]["Placement"]["Constraints"]
-    assert jobs == [jobs_node.CONSTRAINT, "node.platform.os==linux"]
+    assert jobs == ["node.platform.os==linux", "node.labels.funker.jobs==here"]
     for spec in services.values():
         assert "node.id==abc" in spec["TaskTemplate"]["Placement"]["Constraints"]
 
@@ -309,8 +309,8 @@ def test_the_registry_has_its_own_network_and_a_proxy_on_every_node() -> None:
     for spec in registry_specs:
         assert [attachment["Target"] for attachment in spec["TaskTemplate"]["Networks"]] == ["net2"]
     assert registry["TaskTemplate"]["Placement"]["Constraints"] == [
-        "node.role==manager",
-        "node.labels.funker.avoid.registry!=true",
+        "node.platform.os==linux",
+        "node.labels.funker.registry==here",
     ]
     assert [attachment["Source"] for attachment in _container(registry)["Mounts"]] == [
         "funker_registry"

@@ -13,7 +13,7 @@ from funker.backends.swarm.control_plane.current_settings import (
     read_settings,
     with_operator_changes,
 )
-from funker.backends.swarm.control_plane.jobs_node import CONSTRAINT
+from funker.backends.swarm.volumes.record import COMPONENT_CONSTRAINTS
 
 ANYWHERE = "node.platform.os==linux"
 
@@ -77,8 +77,8 @@ def test_the_user_s_placement_stays(image: str, constraint: str, placement: str)
 @pytest.mark.parametrize(
     ("constraints", "env", "placement"),
     [
-        ([CONSTRAINT, "node.labels.disk==ssd"], {}, "node.labels.disk==ssd"),
-        ([CONSTRAINT, ANYWHERE], {}, ""),
+        ([COMPONENT_CONSTRAINTS["jobs"], "node.labels.disk==ssd"], {}, "node.labels.disk==ssd"),
+        ([COMPONENT_CONSTRAINTS["jobs"], ANYWHERE], {}, ""),
         # An earlier release bound the jobs to the node with their disk.
         (["node.hostname==one", ANYWHERE], {}, ""),
         (["node.hostname==one", ANYWHERE], {"FUNKER_STORE_FILE": "/store"}, "node.hostname==one"),

@@ -22,8 +22,8 @@ import pytest
 from funker.backends.errors import ControllerFailed, ImageMissing
 from funker.backends.labelled_store import VERSION_LABEL, Item
 from funker.backends.swarm import image_distribution, pruning_job
-from funker.backends.swarm.control_plane import jobs_volumes, service_writer
-from funker.backends.swarm.control_plane.jobs_volumes import JobsVolume
+from funker.backends.swarm.control_plane import service_writer
+from funker.backends.swarm.control_plane.job_store import creation
 from funker.backends.swarm.rollout import preflight, replica_readiness
 from funker.backends.swarm.services.components import COMPONENT_LABEL
 from funker.backends.swarm.services.network import STACK_LABEL
@@ -93,6 +93,11 @@ def read_first_key(swarm: FakeSwarm) -> None:
     assert migration._router_key(swarm.engine, secret, IMAGE) == "abc"
 
 
+def create_job_store(swarm: FakeSwarm) -> None:
+    swarm.output = "jobs: 0"
+    creation.create(swarm.engine, component_service("jobs"), NODES[1])
+
+
 LOADED_REPLICA = SimpleNamespace(ping=lambda _: Pong(number=0, state="idle"), close=lambda: None)
 #: What creates the services, by the service's name.
 CASES: dict[str, Callable[[FakeSwarm], object]] = {
@@ -102,9 +107,7 @@ CASES: dict[str, Callable[[FakeSwarm], object]] = {
         swarm.engine, IMAGE, {"node-2"}, labels=LABELS
     ),
     "funker-port": lambda swarm: service_writer.check_port(swarm.engine, gateway()),
-    "funker-jobs-volumes": lambda swarm: jobs_volumes.inspect_all(
-        swarm.engine, component_service("jobs"), NODES
-    ),
+    "funker-create-jobs": create_job_store,
     "funker-first-keys": read_first_key,
     "funker-prune": prune,
 }
@@ -214,14 +217,6 @@ def test_a_node_that_can_t_pull_an_image_is_an_error(swarm: FakeSwarm) -> None:
     with pytest.raises(ImageMissing, match=f"two can't pull {IMAGE}: No such image"):
         image_distribution.pull_on_nodes(swarm.engine, IMAGE, {"node-1", "node-2"}, labels=LABELS)
     assert not swarm.services
-
-
-def test_the_jobs_volumes_are_read_on_each_node(swarm: FakeSwarm) -> None:
-    swarm.output = '{"jobs": 3, "open": 1, "changed": 5.0}'
-    volumes = jobs_volumes.inspect_all(swarm.engine, component_service("jobs"), NODES)
-    assert volumes == {
-        node: JobsVolume(node=node, jobs=3, open=1, changed=5.0) for node in ("node-1", "node-2")
-    }
 
 
 if __name__ == "__main__":

@@ -9,7 +9,6 @@ import pytest
 
 from funker.backends.errors import BackendError, VolumeUnavailable
 from funker.backends.swarm.backend import Swarm
-from funker.backends.swarm.control_plane import jobs_node
 from funker.backends.swarm.services.adoption_records import RECORD_LABEL
 from funker.backends.swarm.services.components import COMPONENT_LABEL, HOLDER_LABEL
 from funker.backends.swarm.services.exclusion_label import set_home_constraints
@@ -582,15 +581,6 @@ def test_a_record_of_a_later_release_changes_neither_labels_nor_constraints(swar
     assert (swarm.allowed(), swarm.configs) == ("b", configs)
     with pytest.raises(BackendError, match="later release"):
         claim(swarm.engine, app())
-
-
-@pytest.mark.parametrize("state", ["unknown", "down", "pause", "drain"])
-def test_with_postgresql_a_nodes_state_does_not_change_the_label_of_jobs(swarm, state):
-    specs = {"jobs": app(mounts=()), "router": app(mounts=())}
-    specs["jobs"]["TaskTemplate"]["ContainerSpec"]["Env"] = ["FUNKER_STORE_FILE=/url"]
-    swarm.play(state)
-    jobs_node.label_node(swarm.engine, specs, jobs_node.StoreChoice())
-    assert all(jobs_node.LABEL in node["Spec"]["Labels"] for node in swarm.nodes)
 
 
 def test_listing_functions_takes_no_request_for_each_of_them(swarm):
