@@ -21,6 +21,7 @@ bypass/           connections that bypass the router: leases and tickets
 anchors/          queries to the controller's agents on each node
 channels          lets several peers share one connection
 heartbeat         a client's heartbeat and liveness tracking of the router
+home_check        whether a replica that mounts data may load on its node
 router_discovery  finds the active router among several
 dns               a minimal client for Docker's embedded DNS server
 key_files         CURVE keys and their file format

@@ -45,7 +45,7 @@ class OldSwarm(FakeSwarm):
             version = {"format": 1, "number": number, "at": 1.0, "spec": SPARSE}
             content = json.dumps(version).encode()
             self.store.put("config", f"app-version-{number}", content, {VERSION_LABEL: "app"})
-        self.store.put("config", "funker-memory-0", b'{"jobs": 1}', {saved_settings.LABEL: "2"})
+        self.store.put("config", "funker-memory-0", b'{"other": 1}', {saved_settings.LABEL: "2"})
         fields = {"kind": "canary", "phase": "watching", "started": 1.0, "deadline": 9.0}
         Swarm(self.engine).save_rollout(
             RolloutRecord(function="app", id=canary_id(CANARY), **fields)
@@ -108,7 +108,7 @@ def test_everything_is_completed_and_no_task_template_changes(swarm):
     assert record.id == canary_id(specs["app--next"]["Labels"]) != canary_id(CANARY)
     assert record.deadline == 9.0
     assert (secrets, stored) == (["token"], FORMAT)
-    assert saved_settings.load(swarm.engine)["jobs"] == 1
+    assert saved_settings.load(swarm.engine)["other"] == 1
     assert swarm.migrate() == []
 
 

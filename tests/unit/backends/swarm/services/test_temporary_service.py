@@ -142,7 +142,7 @@ def test_the_service_matches_its_golden_file_and_is_removed(name: str, swarm: Fa
 
 
 @pytest.mark.parametrize(
-    "name", ["funker-pull", "funker-port", "funker-jobs-volumes", "funker-first-keys"]
+    "name", ["funker-pull", "funker-port", "funker-create-jobs", "funker-first-keys"]
 )
 def test_a_command_removes_what_a_killed_one_has_left(name: str, swarm: FakeSwarm) -> None:
     swarm.add(RECORD[name])
