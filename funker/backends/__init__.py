@@ -9,7 +9,6 @@ deployment           the deploy procedure that both backends share
 operations           lets one command at a time change a function
 url_check            requests a web app's URL from its new version
 narrowing            makes the router refuse what a new version forbids, before that starts
-access_change        narrows a function's access before a deploy, and widens it afterwards
 propagation          waits until the router applies a change
 restarts             rolling restarts after a secret or key changes
 backup_worker        the process that makes a scheduled backup

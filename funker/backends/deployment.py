@@ -31,6 +31,7 @@ from funker.backends.operations.held import enter_phase, require_held, swap_unve
 from funker.backends.operations.manager import Operations
 from funker.progress_log import report_progress
 from funker.spec import FunctionSpec, startup_hints
+from funker.spec.access import Access
 from funker.spec.canary import is_canary, main_function
 from funker.spec.function import FunctionSettings
 from funker.spec.rollout import version_id
@@ -171,11 +172,13 @@ def deploy(
     with_release_command: bool = False,
     workers: Sequence[str] = (),
     url_check: UrlCheck | None = None,
+    narrow: Callable[[FunctionSpec], None] = lambda _: None,
 ) -> Deployment:
     """Deploy a function and wait until its replicas are up. Raises `BackendError`.
 
     The caller holds the operation records of the function and its `workers`. `spec` comes from
-    `assign_version`. `network` is the network on which callers reach the function.
+    `assign_version`. `network` is the network on which callers reach the function. `narrow` makes
+    the router refuse what a version forbids, before a failed deploy restores that version.
     """
     name = spec.name
     if with_release_command:
@@ -211,7 +214,7 @@ def deploy(
             _wait(rollout, progress, url_check)
     except KeyboardInterrupt:
         if is_update and plan.restarted and progress.is_written and not progress.is_verified:
-            _restore(rollout, progress, versions, operations)
+            _restore(rollout, progress, versions, operations, narrow)
         raise
     except BackendError as error:
         _add_startup_hints(error, spec, is_update=is_update)
@@ -219,7 +222,7 @@ def deploy(
             progress.give_up()
             error.add_hint(retry_hint(name))
         elif not isinstance(error, Overtaken):
-            error.add_hint(_restore(rollout, progress, versions, operations))
+            error.add_hint(_restore(rollout, progress, versions, operations, narrow))
         elif progress.phase == "release command":
             error.add_hint("The release command may still be running.")
         elif progress.is_written and not progress.is_verified:
@@ -283,7 +286,11 @@ def _wait(rollout: Rollout, progress: _Progress, url_check: UrlCheck | None) -> 
 
 
 def _restore(
-    rollout: Rollout, progress: _Progress, versions: VersionStore, operations: Operations
+    rollout: Rollout,
+    progress: _Progress,
+    versions: VersionStore,
+    operations: Operations,
+    narrow: Callable[[FunctionSpec], None],
 ) -> str:
     """Undo the deploy, and return a hint that describes the result."""
     name = progress.spec.name
@@ -291,6 +298,9 @@ def _restore(
         return "Nothing was changed."
     try:
         enter_phase(name, "restoring")
+        old = progress.plan.old
+        if progress.is_written and old and Access.of(progress.spec).beyond(Access.of(old)):
+            narrow(old)  # the access has widened if the old replicas are gone
         rollout.restore()
         progress.give_up()
         if progress.plan.outcome == "created":

@@ -10,10 +10,9 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
 from funker.protocol.upstreams import HealthCheck, ReportedTraefik
-from funker.spec.access import Access
+from funker.spec.access import Access, limited_http
 from funker.spec.adoption.record import AdoptionRecord
 from funker.spec.function import FunctionSettings
-from funker.spec.labels import read_http
 from funker.spec.policies.http_settings import HttpSettings
 
 if TYPE_CHECKING:  # every command loads this module, and few need the parser of Traefik's labels
@@ -273,8 +272,10 @@ class DeployedFunction:
     records_by_default: bool = False
     #: The host names in this function's labels at which another function owns the address.
     lost_hosts: tuple[str, ...] = ()
-    #: What else limits the access in the labels: that of the other version during a canary, or of a
-    #: stack's old replicas.
+    #: The replicas of replaced versions that allow less than this one, as a `Fleet` sees them.
+    old_replicas: tuple[OldReplica, ...] = ()
+    #: What else limits the access in the labels: that of the other version during a canary, or of
+    #: old replicas.
     access_limits: tuple[Access, ...] = ()
     #: The fields and values of the policies in which the other version of a canary is stricter.
     stricter_policies: tuple[tuple[str, str], ...] = ()
@@ -313,7 +314,7 @@ class DeployedFunction:
     @property
     def http(self) -> HttpSettings:
         """The HTTP settings that apply: without others' addresses, and within others' limits."""
-        http = read_http(self.labels)
+        http = limited_http(self.labels)
         if self.stricter_policies:
             http = http.changed(**dict(self.stricter_policies))
         for limit in self.access_limits:
@@ -380,14 +381,15 @@ class AdoptedObservation(NamedTuple):
     traefiks: Sequence[ReportedTraefik] = ()
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class OldReplicas:
-    """The names of a function's replicas that belong to another version than the deployed one."""
+@dataclass(frozen=True, slots=True)
+class OldReplica:
+    """A replica of a replaced version that is running, or may yet start."""
 
-    #: Those that are running, or may yet start.
-    alive: frozenset[str] = frozenset()
-    #: Those on a node that is down. They may still be connected to the router.
-    unreachable: frozenset[str] = frozenset()
+    name: str
+    #: What its version allows.
+    access: Access
+    #: Whether its node is down. It may still be connected to the router.
+    is_unreachable: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

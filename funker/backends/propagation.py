@@ -13,7 +13,7 @@ from funker.protocol.defaults import CATALOGUE_OVERDUE_S
 from funker.protocol.errors import FunkerError
 from funker.protocol.status import RouterStatus
 from funker.spec import FunctionSpec
-from funker.spec.access import Access
+from funker.spec.access import Access, Exposure, options_of
 from funker.spec.versions import version_number_of
 
 #: How long a deploy waits for the router to get its version. That usually takes 0.2 s, but much
@@ -76,13 +76,16 @@ def wait_for_version(backend: Connector, spec: FunctionSpec, *, is_new: bool) ->
     """Wait until the router has a deployed spec. Return a warning if it doesn't confirm that."""
     number = version_number_of(spec.labels)
 
+    withheld: list[Exposure] = []
+
     def has_version(status: RouterStatus) -> bool:
+        nonlocal withheld
         function = status.functions.get(spec.name)
         # The version is 0 if the controller's release doesn't report it.
         if function is None or function.version is None or 0 < function.version < number:
             return False
-        is_restricted = Access.of(spec).beyond(Access.from_json(function.http))
-        return is_new or not is_restricted or canary_of(spec.name) in status.functions
+        withheld = Access.of(spec).beyond(Access.from_json(function.http))
+        return is_new or not withheld or canary_of(spec.name) in status.functions
 
     progress = f"{spec.name}: waiting for the router to get this version"
     try:
@@ -93,6 +96,8 @@ def wait_for_version(backend: Connector, spec: FunctionSpec, *, is_new: bool) ->
             effect = f"{spec.name} can't be called yet"
         return [f"{error.message}, so {effect}. `funker up` restarts it"]
     except FunkerError as error:
+        if withheld:
+            return [f"{spec.name} gets {options_of(withheld)} once its old replicas have stopped"]
         if backend.has_controller():
             return [f"the router hasn't confirmed this version of {spec.name}: {error.message}"]
     return []

@@ -43,10 +43,10 @@ def choose_target(
 
 def current_access(backend: RolloutBackend, name: str) -> Access:
     """Return the access that applies now, with the restrictions of a deploy or a canary."""
-    state = backend.access(name)
-    if state is None:
+    access = backend.access(name)
+    if access is None:
         raise Removed(name)
-    return limited_by_canary(state.current, backend.deployed().get(canary_of(name)))
+    return limited_by_canary(access, backend.deployed().get(canary_of(name)))
 
 
 def restorable(backend: RolloutBackend, target: Version) -> Version:

@@ -13,7 +13,6 @@ import contextlib
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 
-from funker.backends import access_change
 from funker.backends.errors import (
     DeployFailed,
     ImageMissing,
@@ -80,11 +79,7 @@ def run_step(backend: RolloutBackend, record: RolloutRecord, now: float) -> Roll
     """Run the step of the record's phase, and return the next record. Raises `FunkerError`."""
     match record.phase:
         case "promoting":
-            result = _promote(backend, record, now)
-            # An attempt that was interrupted may have narrowed the function's access.
-            with contextlib.suppress(Preempted):
-                access_change.clear_pending(backend, record.function, record.access)
-            return result
+            return _promote(backend, record, now)
         case "aborting":
             return _reject(backend, record)
         case "removing":
@@ -160,8 +155,8 @@ def _reject(backend: RolloutBackend, record: RolloutRecord) -> RolloutRecord:
         backend.reject(canary.spec, about, at=record.decided)
     withheld = Access.of(current).beyond(Access.of(canary.spec)) if canary.weight else []
     if withheld:  # the canary has closed the function, and its removal must not open it again
-        limit = Access.of(canary.spec)
-        backend.update_access(record.function, lambda state: state.prepared_for(limit))
+        access = backend.access(record.function) or Access.of(current)
+        backend.set_upcoming_access(record.function, access.limited_to(Access.of(canary.spec)))
     return _removing(record, "aborted", "; ".join([record.reason, *describe_withheld(withheld)]))
 
 
@@ -231,9 +226,8 @@ def _roll_back(backend: RolloutBackend, record: RolloutRecord, now: float) -> Ro
 
 def _restore_previous(backend: RolloutBackend, record: RolloutRecord, now: float) -> None:
     history = backend.versions(record.function)
-    limit = record.access
-    if (state := backend.access(record.function)) and state.is_pending:
-        limit = limit.limited_to(state.current)  # a killed deploy has restricted it since
+    # A killed deploy may have narrowed the access since the decision.
+    limit = record.access.limited_to(backend.access(record.function) or record.access)
     # A version that differs only in a credential would crash, too.
     candidates = [restorable(version, history, limit) for version in history]
     target = automatic_target(record.function, candidates, now, is_too_old=backend.has_old_runtime)

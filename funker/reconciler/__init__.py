@@ -8,6 +8,7 @@ loop              the reconcile loop: observe, report, decide, act
 router_link       the connection to the router
 planner           turns observations into commands and log messages (pure)
 listing           finds the functions that changed between two observations (pure)
+old_replicas      limits functions to the access of their old replicas (pure)
 commands          the commands that the planner emits
 autoscaling       decides how many replicas each function needs (pure)
 adopted           the further rules for adopted services: companions, draining and queries

@@ -56,18 +56,11 @@ class RunStep(_RecordCommand):
 
 
 @dataclass(frozen=True, slots=True)
-class LiftAccess:
-    """Give a function its version's own access, if no old replica can get a call any more."""
-
-    name: str
-
-
-@dataclass(frozen=True, slots=True)
 class ForgetRollouts:
     """Remove the records of a function that is gone."""
 
     name: str
 
 
-RolloutCommand = SaveRollout | RunStep | LiftAccess | ForgetRollouts
+RolloutCommand = SaveRollout | RunStep | ForgetRollouts
 Command = RepairReplicas | SetReplicas | ActOnAdopted | LogMessage | RolloutCommand

@@ -10,9 +10,8 @@ from funker.backends.models import DeployedFunction
 from funker.backends.route_conflicts import with_owners
 from funker.names.canaries import function_of_canary
 from funker.spec import environments
-from funker.spec.access import Access
+from funker.spec.access import Access, limited_http
 from funker.spec.canary import is_canary, weight_of
-from funker.spec.labels import read_http
 from funker.spec.parse.rates import parse_rate
 from funker.spec.policies.http_settings import DEFAULT_HTTP, HttpSettings
 from funker.spec.settings_table import POLICY_SETTINGS
@@ -117,5 +116,10 @@ def _structure(function: DeployedFunction) -> tuple[object, ...]:
     """Return the properties that decide what a name or an address leads to, and for whom."""
     labels = function.labels
     environment = environments.read(labels), labels.get(environments.PROJECT_LABEL)
-    access = read_http(labels), function.access_limits, is_canary(labels), bool(weight_of(labels))
+    access = (
+        limited_http(labels),
+        function.access_limits,
+        is_canary(labels),
+        bool(weight_of(labels)),
+    )
     return function.names, function.routed, function.created, access, environment

@@ -141,8 +141,11 @@ class Reconciler:
     async def _watch(self) -> None:
         """Wake the loop when the fleet changes, and every `POLL_INTERVAL_S` seconds."""
         while True:
+            # A swarm has no events for tasks, and a deploy waits for the access to widen.
+            is_widening = self._planner.old_replicas.withhold_access
+            interval_s = URGENT_SNAPSHOT_INTERVAL_S if is_widening else POLL_INTERVAL_S
             try:
-                await self._run_in(self._watch_thread, self._fleet.wait, POLL_INTERVAL_S)
+                await self._run_in(self._watch_thread, self._fleet.wait, interval_s)
             except BackendError:  # the next observation logs the engine's error
                 await asyncio.sleep(RETRY_DELAY_S)
             self._observed.clear()

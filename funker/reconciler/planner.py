@@ -45,10 +45,11 @@ from funker.reconciler.autoscaling.usage import DEFAULT_WINDOWS, Windows
 from funker.reconciler.commands import Command, LogMessage, RepairReplicas, SetReplicas
 from funker.reconciler.key_grace_period import KeyGracePeriod, RetainedKey
 from funker.reconciler.listing import Differences, Listing
+from funker.reconciler.old_replicas import OldReplicas
 from funker.reconciler.rollout.regression import Regression
 from funker.reconciler.rollout.tracker import RolloutTracker
-from funker.spec.access import LABEL as RESTRICTED_ACCESS
-from funker.spec.access import Access, AccessState, options_of
+from funker.spec import access
+from funker.spec.access import Access, OtherVersions, options_of
 from funker.spec.canary import LABEL as CANARY_LABEL
 from funker.spec.canary import is_canary, weight_of
 from funker.spec.environments import environments, temporary_owner, with_environment_names
@@ -75,6 +76,7 @@ _MAX_LOGGED_NAMES = 8
 
 class Planner:
     def __init__(self, cpu_windows: Windows = DEFAULT_WINDOWS) -> None:
+        self.old_replicas = OldReplicas()
         self._listing = Listing()
         self._adopted_listing = Listing()
         self._functions: dict[str, _FunctionState] = {}
@@ -120,7 +122,7 @@ class Planner:
     def observe(self, observed: Sequence[DeployedFunction], now: float) -> list[Command]:
         """Process an observation of all functions. `now` is monotonic time."""
         self.rollouts.end_observation()
-        differences = self._listing.update(observed)
+        differences = self._listing.update(self.old_replicas.limit(observed))
         functions = self._listing.functions
         found = [] if self._started else [LogMessage(f"found {_describe_names(sorted(functions))}")]
         commands = [*found, *self._apply(differences, functions, now)]
@@ -210,6 +212,7 @@ class Planner:
                 state.track_errors(function_status)
         if not status:
             return commands
+        self.old_replicas.on_status(router.functions)
         self._key_grace_period.on_status(router.functions, now)
         self.awake.on_status(router.functions)
         functions = self._listing.functions
@@ -247,7 +250,7 @@ class Planner:
         function = state.function
         if function.running or function.updating or function.failing or state.logged_problems:
             return False
-        if self.rollouts.is_in_progress(name) or RESTRICTED_ACCESS in function.labels:
+        if self.rollouts.is_in_progress(name) or function.old_replicas:
             return False
         has_canary = CANARY_LABEL in function.labels or canary_of(name) in self._functions
         return not has_canary and self._autoscaler.is_asleep(name)
@@ -541,16 +544,17 @@ class _FunctionState:
     def access_hint(self) -> str:
         """Describe what the version allows but doesn't get yet, if anything."""
         function = self.function
-        is_limited = bool(function.access_limits) and not is_canary(function.labels)
-        if not (is_limited or RESTRICTED_ACCESS in function.labels):
+        if is_canary(function.labels) or not (
+            function.access_limits or access.LABEL in function.labels
+        ):
             return ""
-        access = AccessState.from_labels(function.labels)
-        if not (withheld := access.own.beyond(Access.of(function.http))):
+        own = Access.from_labels(function.labels)
+        if not (withheld := own.beyond(Access.of(function.http))):
             return ""
         options = options_of(withheld)
-        if access.is_pending:
+        if OtherVersions.from_labels(function.labels).upcoming is not None:
             return f"a deploy has turned off {options}. If it didn't finish, deploy again"
-        if is_limited and not function.stack:
+        if not (function.stack or function.old_replicas):
             return f"its canary has turned off {options}"
         return f"it gets {options} once its new replicas have replaced the old ones"
 

@@ -3,16 +3,16 @@
 Access belongs to a version, but the router applies one access to all replicas of a function. While
 replicas of two versions run, the function therefore has only what both versions allow.
 
-That restricted access is stored in the function's ordinary settings, so that the controller
-enforces it, and so does a restored backup. `LABEL` keeps the version's own access until the
-restriction is lifted.
+A function's settings always are its version's own. `OtherVersions` records what the overlapping
+versions allow, and the reconciler computes the access that applies from both.
 """
 
 from __future__ import annotations
 
+import contextlib
 import json
-from collections.abc import Iterator, Mapping
-from dataclasses import astuple, dataclass, replace
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import astuple, dataclass, field
 from itertools import groupby
 from typing import Any, NamedTuple, Self, TypeVar
 
@@ -23,8 +23,8 @@ from funker.spec.policies.http_settings import DEFAULT_HTTP, HttpSettings
 from funker.spec.route import NO_ORIGIN
 from funker.spec.settings_table import POLICY_SETTINGS, SETTINGS
 
-#: Holds the version's own access while it is restricted.
-LABEL = "io.funker.access"
+#: Holds `OtherVersions`.
+LABEL = "io.funker.other-versions"
 #: Format version of the label.
 FORMAT = 1
 #: The access settings among the fields of `HttpSettings`, in the order of the fields of `Access`.
@@ -34,12 +34,10 @@ FIELDS = (
     "allow_origins",
     *(row.field for row, policy in POLICY_SETTINGS.items() if policy.canary == "access"),
 )
-_LABELS = {setting.label for setting in SETTINGS.values() if setting.field in FIELDS}
 #: How many values of a repeatable option a message names.
 MAX_NAMED_VALUES = 5
 
 H = TypeVar("H", bound=HttpSettings)
-S = TypeVar("S", bound=FunctionSettings)
 
 
 class Exposure(NamedTuple):
@@ -66,7 +64,12 @@ class Access:
 
     @classmethod
     def of(cls, http: HttpSettings) -> Self:
-        return cls(*(getattr(http, field) for field in FIELDS))
+        return cls(*(getattr(http, name) for name in FIELDS))
+
+    @classmethod
+    def from_labels(cls, labels: Mapping[str, str]) -> Self:
+        """Return the access of the version with these labels, including those of its policies."""
+        return cls.of(read_http(labels))
 
     @classmethod
     def from_json(cls, http: Mapping[str, Any] | None) -> Self:
@@ -161,86 +164,80 @@ def _abridged(exposures: list[Exposure]) -> Iterator[Exposure]:
 
 
 @dataclass(frozen=True, slots=True)
-class AccessState:
-    """The access of a deployed function."""
+class OtherVersions:
+    """The access of the versions before and after the one that a function has."""
 
-    #: What the function's version allows.
-    own: Access
-    #: What applies now. Never wider than `own`.
-    current: Access
-    #: Whether a deploy has restricted the access for a version that it has yet to write. Only a
-    #: deploy lifts such a restriction, so an interrupted one leaves the function closed.
-    is_pending: bool = False
+    #: That of a version which is about to be written. It applies until the next write of a version,
+    #: so a killed deploy and an aborted canary leave the function closed.
+    upcoming: Access | None = None
+    #: That of replaced versions, by the revision of their replicas. Each applies as long as one of
+    #: these can get a call. Only those that are narrower than the function's own are listed.
+    replaced: Mapping[str, Access] = field(default_factory=dict)
 
     @classmethod
     def from_labels(cls, labels: Mapping[str, str]) -> Self:
-        """Read a function's labels, including those of its policies."""
-        return cls._read(Access.of(read_http(labels)), labels)
-
-    @classmethod
-    def from_stored(cls, spec: FunctionSettings) -> Self:
-        """Read the result of `to_stored`."""
-        return cls._read(Access.of(spec), spec.labels)
-
-    @classmethod
-    def _read(cls, current: Access, labels: Mapping[str, str]) -> Self:
-        try:
+        """A label that can't be read closes the function."""
+        if LABEL not in labels:
+            return cls()
+        with contextlib.suppress(KeyError, ValueError, TypeError, AttributeError):
             fields = json.loads(labels[LABEL])
-            own = Access.from_json(fields["own"])
-            if fields["format"] == FORMAT and not current.beyond(own):
-                return cls(own, current, bool(fields["pending"]))
-        except KeyError, ValueError, TypeError, AttributeError:
-            pass  # unrestricted, or edited by hand
-        return cls(current, current)
+            if fields["format"] == FORMAT:
+                return cls(
+                    None if fields["upcoming"] is None else _read(fields["upcoming"]),
+                    {key: _read(http) for key, http in fields["replaced"].items()},
+                )
+        return cls(Access(networks=allowed_ips.NOBODY))
 
-    @property
-    def withheld(self) -> list[Exposure]:
-        """What the version allows, but doesn't apply now."""
-        return self.own.beyond(self.current)
+    def applied_to(self, labels: Mapping[str, str]) -> dict[str, str]:
+        """Return the labels with these versions in place of any others."""
+        labels = {name: text for name, text in labels.items() if name != LABEL}
+        if self.upcoming is not None or self.replaced:
+            fields = {
+                "format": FORMAT,
+                "upcoming": None if self.upcoming is None else self.upcoming.to_json(),
+                "replaced": {key: access.to_json() for key, access in self.replaced.items()},
+            }
+            labels[LABEL] = json.dumps(fields, separators=(",", ":"), sort_keys=True)
+        return labels
 
-    def prepared_for(self, upcoming: Access) -> AccessState:
-        """Return the state in which replicas of a version with this access may start."""
-        if not self.own.beyond(upcoming):
-            return self
-        return AccessState(self.own, self.current.limited_to(upcoming), is_pending=True)
+    def limit(self, own: Access) -> Access:
+        """Return what a version with this access allows once its old replicas have stopped."""
+        return own if self.upcoming is None else own.limited_to(self.upcoming)
 
-    def with_version(self, own: Access) -> AccessState:
-        """Return the state after a version with this access is written. It is never wider."""
-        if own == self.own:
-            return self
-        if own.beyond(self.current):
-            return AccessState(own, self.current.limited_to(own))
-        return AccessState(own, own)
+    def replaced_by(
+        self, own: Access, new: Access, old_revisions: Callable[[], Iterable[str]]
+    ) -> dict[str, Access]:
+        """Return `replaced` for a write that replaces the access `own` with `new`.
 
-    def without_pending(self) -> AccessState:
-        """Return the state once no deploy is about to write a version."""
-        return replace(self, is_pending=False)
-
-    def lifted(self) -> AccessState:
-        return AccessState(self.own, self.own)
-
-    def to_stored(self, spec: S) -> S:
-        """Return the spec in the form in which it is stored."""
-        labels = {name: text for name, text in spec.labels.items() if name != LABEL}
-        return self.current.applied_to(spec).changed(labels=labels | self._label())
-
-    def to_labels(self, labels: Mapping[str, str]) -> dict[str, str]:
-        """Return a function's labels with this state. Labels that already have it are unchanged."""
-        if self == AccessState.from_labels(labels):
-            return dict(labels)
-        policies = write_all_policies(self.current.applied_to(FunctionSettings()))
-        others = {name: text for name, text in labels.items() if name not in {*_LABELS, LABEL}}
-        return others | {name: policies[name] for name in _LABELS & {*policies}} | self._label()
-
-    def _label(self) -> dict[str, str]:
-        if self.own == self.current:
+        `old_revisions` returns those that may have replicas after the write, except the new one.
+        """
+        own = self.limit(own)
+        if not any(map(new.beyond, (own, *self.replaced.values()))):
             return {}
-        fields = {"format": FORMAT, "own": self.own.to_json(), "pending": self.is_pending}
-        return {LABEL: json.dumps(fields, separators=(",", ":"))}
+        # An earlier version that isn't listed allows at least what `own` does.
+        accesses = {revision: self.replaced.get(revision, own) for revision in old_revisions()}
+        return {revision: access for revision, access in accesses.items() if new.beyond(access)}
 
 
-def with_own_access[S: FunctionSettings](stored: S) -> S:
-    """Return the version that a stored spec belongs to, without any restriction."""
-    if LABEL not in stored.labels:
-        return stored
-    return AccessState.from_stored(stored).lifted().to_stored(stored)
+def _read(http: Mapping[str, Any]) -> Access:
+    access = Access.from_json(http)
+    access.beyond(access)  # raises for values of the wrong type
+    return access
+
+
+def limited_http(labels: Mapping[str, str]) -> HttpSettings:
+    """Return a function's HTTP settings, within the access of an upcoming version."""
+    http = read_http(labels)
+    if LABEL not in labels:
+        return http
+    return OtherVersions.from_labels(labels).limit(Access.of(http)).applied_to(http)
+
+
+def with_access(labels: Mapping[str, str], access: Access) -> dict[str, str]:
+    """Return a function's labels with this access. Labels that already have it are unchanged."""
+    if access == Access.from_labels(labels):
+        return dict(labels)
+    names = {setting.label for setting in SETTINGS.values() if setting.field in FIELDS}
+    policies = write_all_policies(access.applied_to(FunctionSettings()))
+    kept = {name: text for name, text in labels.items() if name not in names}
+    return kept | {name: text for name, text in policies.items() if name in names}

@@ -37,10 +37,10 @@ RESERVED_SECRETS = frozenset(
 #: or keep its access during a rollout.
 RESERVED_LABELS = frozenset(
     {
-        "io.funker.access",
         "io.funker.canary",
         "io.funker.dev",
         "io.funker.environment",
+        "io.funker.other-versions",
         "io.funker.project",
         "io.funker.temporary",
     }

@@ -46,8 +46,9 @@ _STEPS = (
 
 AREAS: dict[str, list[Group]] = {
     "access": [
-        Group("funker/spec", "access", f"unit/backends/test_access_change.py {_ROLLOUTS}"),
-        Group("funker/backends", "access_change", "simulation/test_rollouts.py"),
+        Group("funker/spec", "access", f"unit/backends/test_narrowing.py {_ROLLOUTS}"),
+        Group("funker/backends", "narrowing", "simulation/test_rollouts.py"),
+        Group("funker/reconciler", "old_replicas", "simulation/test_rollouts.py"),
         Group("funker/protocol", "key_permissions", "unit/router/core/functions"),
         Group("funker/router/core/functions", "access function_lookup bypasses", _ROUTER),
         Group("funker/service", "tickets", "unit/service/test_ticket_server.py"),

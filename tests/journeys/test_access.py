@@ -315,7 +315,10 @@ def test_the_reconciler_widens_the_access_of_a_deploy_that_was_killed(platform, 
             until(lambda: RESTRICTED_ACCESS in platform.backend.find(app.name).labels, "the write")
             command.kill()
         app.until_settled(2, is_wide=True)
-    assert RESTRICTED_ACCESS not in platform.backend.find(app.name).labels
+    app.anonymous.clear()
+    with app.under_load():  # the replicas that a restart replaces are no narrower
+        app.funker.ok("restart", app.name)
+    assert all(response.is_wide for response in app.anonymous)
 
 
 @on_a_swarm

@@ -2,30 +2,33 @@
 
 The deploy procedure, the stores, the judge, the tracker and the steps are the product's own.
 
-Replicas of replaced versions stay for a random time. Each write checks the invariant of access: the
-function allows nothing that the version of a replica forbids, as long as that one can get a call.
+Replicas of replaced versions stay for a random time. Each change checks the invariant of access:
+the function allows nothing that the version of a replica forbids, while that one can get a call.
 """
 
 from __future__ import annotations
 
 import contextlib
+import functools
+import itertools
 import time
 from collections import Counter
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
-from funker.backends import access_change, deployment
+from funker.backends import deployment, models, narrowing, propagation
 from funker.backends.deployment import RolloutPlan, RunningVersion
 from funker.backends.errors import DeployFailed, EngineUnavailable
 from funker.backends.labelled_store import StoreBackend
-from funker.backends.models import DeployedFunction, OldReplicas
+from funker.backends.models import DeployedFunction
 from funker.backends.operations.manager import Operations
 from funker.backends.rollout_store import RolloutStore
 from funker.names.canaries import canary_of
 from funker.protocol.errors import FunctionNotFound, FunkerError
 from funker.protocol.status import CrashLoop, FunctionStatus, RouterStatus
+from funker.reconciler.old_replicas import OldReplicas
 from funker.reconciler.rollout.executor import RolloutExecutor
 from funker.reconciler.rollout.tracker import RolloutTracker
-from funker.spec.access import Access, AccessState, with_own_access
+from funker.spec.access import Access, OtherVersions
 from funker.spec.canary import weight_of
 from funker.spec.labels import write_policies
 from funker.spec.versions import NO_DEPLOY_INFO, version_number_of, without_version_labels
@@ -117,33 +120,66 @@ class Backend(StoreBackend, RolloutStore):
         super().__init__(_Store(faults))
         self.operations = Operations(self._store, NoLeftovers())
         self.faults = faults
-        #: Specs in their stored form.
+        #: The specs with the access that applies.
         self.specs = {}
+        #: The specs as they were deployed, and their `OtherVersions`.
+        self.stored, self.others = {}, {}
+        self._old_replicas = OldReplicas()
         #: The replicas of other images than the deployed one, by function.
         self.old = {}
         #: The states of the old replicas whose access was exceeded once they could get no call.
         self.widened_beside = set()
         self._functions = {}
+        self._replica_numbers = itertools.count()
 
-    def write(self, spec):
+    def write(self, spec, upcoming=None):
+        name, replaced = spec.name, {}
         self._replace_replicas(spec)
-        self._check_access(spec)
-        self.specs[spec.name] = spec
-        labels = spec.labels | write_policies(spec)
-        self._functions[spec.name] = DeployedFunction(spec=spec, labels=labels, wanted=1, running=1)
+        if before := self.stored.get(name):
+            replaced = self.others[name].replaced_by(
+                Access.of(before),
+                Access.of(spec),
+                lambda: {each.image for each in self.old[name] if each.state != "stopped"},
+            )
+        self.stored[name], self.others[name] = spec, OtherVersions(upcoming, replaced)
+        self._reconcile()
 
     def _replace_replicas(self, spec):
         old = [replica for replica in self.old.get(spec.name, ()) if replica.image != spec.image]
-        before = self.specs.get(spec.name)
+        before = self.stored.get(spec.name)
         if before and before.image != spec.image:
-            name = f"{spec.name}.{before.image}"
+            name = f"{spec.name}.{before.image}.{next(self._replica_numbers)}"
             state = self.faults.random.choice(["starting", "serving", "serving"])
-            old.append(OldReplica(name, before.image, AccessState.from_stored(before).own, state))
+            old.append(OldReplica(name, before.image, Access.of(before), state))
         self.old[spec.name] = old
+
+    def _reconcile(self):
+        """Compute each function's access, as a reconciler that learns of each change at once."""
+        observed = [*map(self._observe_function, self.stored)]
+        self._old_replicas.limit(observed)
+        listed = {name: {"replicas": self._listed_replicas(name)} for name in self.stored}
+        self._old_replicas.on_status(RouterStatus.from_json({"functions": listed}).functions)
+        self._functions = {each.name: each for each in self._old_replicas.limit(observed)}
+        self.specs = {
+            name: Access.of(self._functions[name].http).applied_to(spec)
+            for name, spec in self.stored.items()
+        }
+        for spec in self.specs.values():
+            self._check_access(spec)
+
+    def _observe_function(self, name):
+        spec, others = self.stored[name], self.others[name]
+        old = (
+            models.OldReplica(each.name, access, each.state in ("partitioned", "lost"))
+            for each in self.old[name]
+            if each.state != "stopped" and (access := others.replaced.get(each.image))
+        )
+        labels = others.applied_to(spec.labels | write_policies(spec))
+        return DeployedFunction(spec=spec, labels=labels, wanted=1, running=1, old_replicas=(*old,))
 
     def _check_access(self, spec):
         applied = Access.of(spec)
-        assert not applied.beyond(Access.of(with_own_access(spec)))
+        assert not applied.beyond(Access.of(self.stored[spec.name]))
         for replica in self.old[spec.name]:
             if exposed := applied.beyond(replica.access):
                 assert not replica.can_get_calls, f"{replica} is exposed: {exposed}"
@@ -155,16 +191,15 @@ class Backend(StoreBackend, RolloutStore):
             for replica in replicas:
                 if random.random() < 0.2:
                     replica.state = random.choice(NEXT_STATES[replica.state])
+        if any(others.replaced for others in self.others.values()):
+            self._reconcile()
 
     def observe(self):
-        return {name: self._functions[name] for name in self.specs}
+        return dict(self._functions)
 
     def deployed(self):
         with self.faults.operation():
-            return {
-                name: without_version_labels(with_own_access(spec))
-                for name, spec in self.specs.items()
-            }
+            return {name: without_version_labels(spec) for name, spec in self.stored.items()}
 
     def deployed_spec(self, name):
         return self.deployed().get(name)
@@ -188,11 +223,16 @@ class Backend(StoreBackend, RolloutStore):
             spec, running, self._versions, about=about, back_to=back_to
         )
         rollout = _Rollout(self, spec)
-        return access_change.deploy(
-            self,
+        run = functools.partial(
+            deployment.deploy,
             spec,
-            lambda: deployment.deploy(spec, rollout, self._versions, self.operations, network=""),
+            rollout,
+            self._versions,
+            self.operations,
+            network="",
+            narrow=functools.partial(narrowing.narrow, self),
         )
+        return narrowing.deploy(self, spec, run)
 
     def has_old_runtime(self, _):
         return False
@@ -203,28 +243,21 @@ class Backend(StoreBackend, RolloutStore):
     def remove(self, name, **_):
         self._versions.remove_all(name)
         with self.faults.operation():
-            self.specs.pop(name, None)
+            self.stored.pop(name, None)
             self.old.pop(name, None)
+            self._reconcile()
 
     def access(self, name):
         with self.faults.operation():
-            return AccessState.from_stored(self.specs[name]) if name in self.specs else None
+            spec = self.stored.get(name)
+            return spec and self.others[name].limit(Access.of(spec))
 
-    def update_access(self, name, change):
+    def set_upcoming_access(self, name, upcoming):
         with self.faults.operation():
-            state = change(AccessState.from_stored(self.specs[name]))
-            self.write(state.to_stored(self.specs[name]))
-            return state
-
-    def old_replicas(self, name):
-        with self.faults.operation():
-            return OldReplicas(
-                alive=self._old_names(name, "starting", "serving", "draining"),
-                unreachable=self._old_names(name, "partitioned", "lost"),
-            )
-
-    def _old_names(self, name, *states):
-        return frozenset(replica.name for replica in self.old[name] if replica.state in states)
+            former = self.others[name]
+            self.others[name] = replace(former, upcoming=upcoming)
+            self._reconcile()
+            return former.upcoming
 
     def has_controller(self):
         return True
@@ -238,30 +271,33 @@ class Backend(StoreBackend, RolloutStore):
             name: {
                 "http": function.http.to_json(),
                 "version": version_number_of(function.labels),
-                "replicas": [
-                    {"replica": replica.name, "leaving": replica.state == "draining"}
-                    for replica in self.old[name]
-                    if replica.state in ("serving", "partitioned", "draining")
-                ],
+                "replicas": self._listed_replicas(name),
             }
             for name, function in self.observe().items()
         }
         return {"functions": functions}
 
+    def _listed_replicas(self, name):
+        return [
+            {"replica": replica.name, "leaving": replica.state == "draining"}
+            for replica in self.old[name]
+            if replica.state in ("serving", "partitioned", "draining")
+        ]
+
     def _running(self, name):
-        spec = self.specs.get(name)
-        return spec and RunningVersion(with_own_access(spec), 0.0, lambda: True)
+        spec = self.stored.get(name)
+        return spec and RunningVersion(spec, 0.0, lambda: True)
 
 
 class _Rollout:
     def __init__(self, backend, spec):
         self._backend, self._spec = backend, spec
-        self._before = backend.specs.get(spec.name)
-        self._old = self._before and with_own_access(self._before)
+        self._old = backend.stored.get(spec.name)
 
     def prepare(self):
         outcome = "unchanged" if self._old == self._spec else "updated" if self._old else "created"
         self._is_written = False
+        self._upcoming = self._old and self._backend.others[self._old.name].upcoming
         return RolloutPlan(old=self._old, outcome=outcome, restarted=True)
 
     def preflight(self, _url_check):
@@ -271,13 +307,11 @@ class _Rollout:
 
     def write(self):
         spec = self._spec
-        if self._before is None:
+        if self._old is None:
             self._backend.write(spec)
             return 1
         with self._backend.faults.operation():
-            latest = AccessState.from_stored(self._backend.specs[spec.name])
-            access = access_change.access_after_write(spec.name, latest, Access.of(spec))
-            self._backend.write(access.to_stored(spec))
+            self._backend.write(spec)
         self._is_written = True
         return 1
 
@@ -289,9 +323,7 @@ class _Rollout:
         if not self._is_written:
             return
         with self._backend.faults.operation():
-            old = self._old
-            latest = AccessState.from_stored(self._backend.specs[old.name])
-            self._backend.write(latest.with_version(Access.of(old)).to_stored(old))
+            self._backend.write(self._old, self._upcoming)
 
 
 class DeployClock:
@@ -301,11 +333,15 @@ class DeployClock:
         self._backend = backend
         self._now = 0.0
 
+    def install(self, monkeypatch):
+        for module in (narrowing, propagation):
+            monkeypatch.setattr(module, "time", self)
+
     def monotonic(self):
         return self._now
 
     def sleep(self, _):
-        self._now += access_change.OLD_REPLICAS_TIMEOUT_S / 3
+        self._now += propagation.VERSION_TIMEOUT_S / 3
         self._backend.advance_old_replicas()
 
 
@@ -316,7 +352,7 @@ class World:
         self.random = random
         self.faults = Faults(random)
         self.backend = Backend(self.faults)
-        monkeypatch.setattr(access_change, "time", DeployClock(self.backend))
+        DeployClock(self.backend).install(monkeypatch)
         self.now = 0.0
         self._started = time.time()
         self.restart_router()
@@ -358,9 +394,8 @@ class World:
 
     @property
     def withholds_access(self):
-        """Whether a restriction is left that the reconciler lifts, unlike a pending one."""
-        states = map(AccessState.from_stored, self.backend.specs.values())
-        return any(state.withheld and not state.is_pending for state in states)
+        """Whether an old replica limits a function's access."""
+        return any(function.access_limits for function in self.backend.observe().values())
 
     def _unix(self):
         return self._started + self.now

@@ -3,7 +3,7 @@
 Annotate a parameter with the narrowest protocol that has the methods it needs. Every method may
 raise `BackendError`. Docstrings name the subclasses that callers handle.
 
-access           `AccessManager`, for `access_change`, which orders a change of access and a deploy
+access           `AccessManager`, with which a deploy or a canary narrows a function's access
 addresses        `Addresses`, for code that prints or checks URLs
 backups          `BackupManager`, for `funker backup` and `funker restore`
 combined         combinations, for code that needs several

@@ -1,28 +1,24 @@
-"""The backend interface for `access_change`, which orders a change of access and a deploy."""
+"""The backend interface with which a deploy or a canary narrows a function's access."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Protocol
 
 from funker.backends.interfaces.connections import Connector
-from funker.backends.models import (
-    OldReplicas,
-)
-from funker.spec.access import AccessState
+from funker.spec.access import Access
 
 
 class AccessManager(Connector, Protocol):
-    """Reads and restricts the access of functions."""
+    """Reads and limits the access of functions."""
 
-    def access(self, name: str) -> AccessState | None:
-        """Return a function's access, by full name. None if it is missing or part of a stack."""
+    def access(self, name: str) -> Access | None:
+        """Return what a function and its upcoming version allow, by full name.
 
-    def update_access(self, name: str, change: Callable[[AccessState], AccessState]) -> AccessState:
-        """Atomically change the access, and return the result. No replica is replaced.
-
-        Raises `Removed`.
+        None if the function is missing, or part of a stack.
         """
 
-    def old_replicas(self, name: str) -> OldReplicas:
-        """Return the function's replicas of other versions. Raises `Removed`."""
+    def set_upcoming_access(self, name: str, upcoming: Access | None) -> Access | None:
+        """Set `OtherVersions.upcoming`, and return its former value. No replica is replaced.
+
+        Raises `Removed`, or `Overtaken` if the caller has lost the function's operation record.
+        """

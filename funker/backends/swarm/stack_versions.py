@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 
 from funker.backends.swarm.engine.objects import Service, ServiceSpec, Task
 from funker.backends.swarm.services.service_reader import access_of, constraints_of
-from funker.backends.swarm.services.tasks import old_replicas
+from funker.backends.swarm.services.tasks import ACTIVE_STATES, revision_of, state_of
 from funker.spec.access import Access
 
 #: Service specs to keep: the current one, and one to roll back to.
@@ -45,7 +45,7 @@ class StackVersions:
         """Record the service's spec, and return its version."""
         version = version_of(service["Spec"])
         if self.specs and (latest := next(reversed(self.specs))) != version:
-            replaced = access_of({"Spec": self.specs[latest]}).current
+            replaced = access_of({"Spec": self.specs[latest]})
             self._limit = replaced.limited_to(self._limit or replaced)
         self.specs.pop(version, None)
         self.specs[version] = service["Spec"]
@@ -58,8 +58,14 @@ class StackVersions:
     ) -> tuple[Access, ...]:
         """Return the access of replaced versions, if it is narrower and they have replicas."""
         if self._limit is not None and not (
-            access_of(service).current.beyond(self._limit)
-            and old_replicas(service["Spec"], fetch_tasks()).alive
+            access_of(service).beyond(self._limit) and _has_old_replicas(service, fetch_tasks())
         ):
             self._limit = None
         return () if self._limit is None else (self._limit,)
+
+
+def _has_old_replicas(service: Service, tasks: Sequence[Task]) -> bool:
+    current = revision_of(service["Spec"]["TaskTemplate"])
+    return any(
+        state_of(task) in ACTIVE_STATES and revision_of(task["Spec"]) != current for task in tasks
+    )

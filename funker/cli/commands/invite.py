@@ -96,7 +96,7 @@ def web_apps(backend: FunctionReader) -> list[DeployedFunction]:
     return [
         function
         for function in backend.functions()
-        if function.spec.port and not function.spec.public
+        if function.spec.port and not function.http.public
     ]
 
 

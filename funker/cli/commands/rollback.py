@@ -339,6 +339,7 @@ class _Rollback(NamedTuple):
         from funker.deploy import rollback
         from funker.deploy.rollback_spec import describe_withheld
         from funker.names.canaries import canary_of
+        from funker.spec.access import Access
 
         specs = self.backend.deployed()  # while the canary still exists
         with output.progress():
@@ -346,8 +347,8 @@ class _Rollback(NamedTuple):
                 return False
         output.data(f"{name}\n")
         output.note(f"{canary_of(name)} gets no more calls; {name} stays as it is")
-        if state := self.backend.access(name):
-            _print_kept(name, describe_withheld(state.withheld))
+        if name in specs and (access := self.backend.access(name)):
+            _print_kept(name, describe_withheld(Access.of(specs[name]).beyond(access)))
         with output.progress():
             warn_of_stranded_jobs(self.backend, name, specs)
         return True

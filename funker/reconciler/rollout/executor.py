@@ -7,13 +7,11 @@ import time
 from collections.abc import Callable
 from concurrent.futures import Executor, ThreadPoolExecutor
 
-from funker.backends import access_change
 from funker.backends.interfaces.combined import RolloutBackend
 from funker.backends.interfaces.fleet import Fleet
 from funker.deploy import rollout_steps
 from funker.reconciler.commands import (
     ForgetRollouts,
-    LiftAccess,
     RolloutCommand,
     RunStep,
     SaveRollout,
@@ -69,8 +67,6 @@ class RolloutExecutor:
                 if stored is not None and stored.phase != "removing":
                     _log(stored)
                 return stored
-            case LiftAccess(name):
-                access_change.lift(self._backend, name)
             case ForgetRollouts(name):
                 self._backend.remove_rollouts(name)
         return None

@@ -23,7 +23,7 @@ from dataclasses import dataclass, field, replace
 from funker.backends.models import DeployedFunction
 from funker.deploy.rollout_steps import rolled_back
 from funker.protocol.status import FunctionStatus
-from funker.spec.access import Access, AccessState
+from funker.spec.access import Access
 from funker.spec.canary import CANARY_TIMEOUT_S, PROMOTION_CALLS, is_canary, weight_of
 from funker.spec.rollout import CallCount, RolloutRecord, canary_id, version_id
 from funker.spec.versions import version_from_labels, version_number_of
@@ -103,7 +103,7 @@ def _judge_canary(
             phase="watching",
             started=now,
             deadline=now + CANARY_TIMEOUT_S,
-            access=AccessState.from_labels(seen.canary.labels).own,
+            access=Access.from_labels(seen.canary.labels),
             revision=_revision(record),
         )
     if seen.function is None:
@@ -193,7 +193,7 @@ def _begin_deploy(
         phase="watching",
         started=now,
         version=version_number_of(function.labels),
-        access=AccessState.from_labels(function.labels).own,
+        access=Access.from_labels(function.labels),
         revision=_revision(previous),
     )
     if ended := rolled_back(record, function.labels):

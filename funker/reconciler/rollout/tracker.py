@@ -18,14 +18,11 @@ from funker.names.canaries import canary_of, function_of_canary
 from funker.protocol.status import FunctionStatus, RouterStatus
 from funker.reconciler.commands import (
     ForgetRollouts,
-    LiftAccess,
     RolloutCommand,
     RunStep,
     SaveRollout,
 )
 from funker.reconciler.rollout.judge import Observation, judge
-from funker.spec.access import LABEL as RESTRICTED_ACCESS
-from funker.spec.access import AccessState
 from funker.spec.canary import is_canary
 from funker.spec.rollout import COUNT_FIELDS, RolloutRecord
 from funker.spec.versions import version_number_of
@@ -109,9 +106,6 @@ class RolloutTracker:
         if isinstance(command, ForgetRollouts):
             del self._functions[command.name]
             return None
-        if isinstance(command, LiftAccess):
-            state.retry_at = now + RETRY_DELAY_S
-            return None
         slot = command.record.is_canary
         if stored is None:
             state.stored.pop(slot, None)
@@ -192,7 +186,7 @@ def _next_command(
             return SaveRollout(record)
         if record.has_step:
             return RunStep(record)
-    return LiftAccess(seen.name) if _may_lift_access(seen) else None
+    return None
 
 
 def _has_new_state(record: RolloutRecord, stored: RolloutRecord | None) -> bool:
@@ -200,14 +194,3 @@ def _has_new_state(record: RolloutRecord, stored: RolloutRecord | None) -> bool:
     if stored is None:
         return True
     return replace(record, **{name: getattr(stored, name) for name in COUNT_FIELDS}) != stored
-
-
-def _may_lift_access(seen: Observation) -> bool:
-    """Whether a deploy has left a working version with less access than its own."""
-    function = seen.function
-    if function is None or function.stack or RESTRICTED_ACCESS not in function.labels:
-        return False
-    access = AccessState.from_labels(function.labels)
-    status = seen.status
-    works = (status.free or status.busy or not function.wanted) and not status.failing
-    return bool(works and access.withheld and not (access.is_pending or function.updating))

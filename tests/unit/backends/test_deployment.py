@@ -245,3 +245,23 @@ def test_a_deploy_keeps_the_number_that_the_autoscaler_has_chosen(
     fields: dict[str, Any], current: int | None, replicas: int
 ) -> None:
     assert with_replicas(spec(**fields), current).replicas == replicas
+
+
+@pytest.mark.parametrize(
+    ("is_public", "is_enforced", "steps"),
+    [(False, True, ["put back"]), (True, True, ["narrow", "put back"]), (True, False, ["narrow"])],
+)
+def test_a_narrower_version_is_restored_only_once_the_router_enforces_its_access(
+    is_public: bool, is_enforced: bool, steps: list[str]
+) -> None:
+    rollout = FakeRollout(DeployFailed("no database"))
+
+    def narrow(old: FunctionSpec) -> None:
+        assert old == rollout.plan.old
+        rollout.steps.append("narrow")
+        if not is_enforced:
+            raise EngineUnavailable("no router")
+
+    with pytest.raises(DeployFailed):
+        deploy(spec(public=is_public), rollout, store(), network="", narrow=narrow)
+    assert rollout.steps == ["write", "wait", *steps]

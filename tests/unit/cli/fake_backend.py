@@ -38,7 +38,7 @@ from funker.protocol.messages import PROTOCOL, Call, Error, Pong, Result
 from funker.protocol.status import RouterStatus
 from funker.protocol.values import decode_value
 from funker.spec import FunctionSpec
-from funker.spec.access import AccessState
+from funker.spec.access import Access
 from funker.spec.adoption.inventory import Inventory
 from funker.spec.content import Kind
 from funker.spec.labels import write_policies
@@ -234,8 +234,8 @@ class FakeBackend(StoreBackend, RolloutStore, HoldStore):
         self._versions.remove_all(name)
         self.remove_rollouts(name)
 
-    def access(self, name: str) -> AccessState | None:
-        return AccessState.from_stored(self.specs[name]) if name in self.specs else None
+    def access(self, name: str) -> Access | None:
+        return Access.of(self.specs[name]) if name in self.specs else None
 
     def controller_release(self) -> str | None:
         return __version__ if self._is_up else None

@@ -8,7 +8,6 @@ from types import SimpleNamespace
 
 import pytest
 
-from funker.backends import access_change
 from funker.backends.errors import (
     Busy,
     DeployFailed,
@@ -51,7 +50,7 @@ def raising(error):
 @pytest.fixture
 def backend(monkeypatch):
     backend = Backend(Faults(random.Random(0)))
-    monkeypatch.setattr(access_change, "time", DeployClock(backend))
+    DeployClock(backend).install(monkeypatch)
     backend.deploy(version("old"))
     return backend
 
@@ -226,14 +225,6 @@ def test_a_canary_whose_address_was_taken_meanwhile_is_aborted(backend):
     assert images(backend) == {"add": "old", "shop": "shop"}
 
 
-def test_a_promotion_that_ends_releases_the_restriction_of_an_interrupted_attempt(backend):
-    backend.deploy(version("old", public=True))
-    record = decide_promotion(backend)
-    backend.update_access("add", lambda state: state.prepared_for(record.access))
-    assert finish(backend, record).outcome == "withdrawn"
-    assert not backend.access("add").is_pending
-
-
 @pytest.mark.parametrize(
     ("decided_by", "about"),
     [
@@ -258,10 +249,9 @@ def test_an_abort_does_not_reopen_what_the_canary_has_closed(backend):
     record = decide_promotion(backend).decide("aborting", "too slow", NOW)
     reason = finish(backend, record).reason
     assert reason == "too slow; the narrower access stays, without `--public`"
-    assert (images(backend), access_change.lift(backend, "add") != []) == ({"add": "old"}, True)
-    assert not backend.access("add").current.public
+    assert (images(backend), backend.access("add").public) == ({"add": "old"}, False)
     backend.deploy(version("old", public=True))
-    assert backend.access("add").current.public
+    assert backend.access("add").public
 
 
 def test_a_rollback_does_not_reopen_what_the_crashing_version_has_closed(backend):
@@ -275,11 +265,11 @@ def test_a_rollback_does_not_reopen_what_the_crashing_version_has_closed(backend
 
 def test_a_rollback_does_not_reopen_what_a_killed_deploy_has_closed(backend):
     backend.deploy(version("open", public=True))
-    record = replace(decide_rollback(backend, public=True), access=backend.access("add").own)
+    record = replace(decide_rollback(backend, public=True), access=backend.access("add"))
     assert record.access.public
-    backend.update_access("add", lambda state: state.prepared_for(Access.of(version("closed"))))
+    backend.set_upcoming_access("add", Access.of(version("closed")))
     ended = finish(backend, record)
-    assert (images(backend), backend.access("add").own.public) == ({"add": "open"}, False)
+    assert (images(backend), backend.deployed()["add"].public) == ({"add": "open"}, False)
     assert ended.reason == "the narrower access stays, without `--public`; crash loop"
 
 

@@ -6,6 +6,7 @@ import pytest
 
 from funker.backends.installation_format import FIRST_FORMAT, FORMAT
 from funker.backends.local.control_plane import saved_settings
+from funker.backends.local.fleet import deployed_function
 from funker.backends.local.state import NotUnderstood, StateDirectory
 from funker.migrations import defaults
 from funker.migrations.local import LocalMigration
@@ -57,6 +58,22 @@ def test_functions_and_versions_get_their_defaults_and_lose_nothing(state):
     ]
     assert (state.functions / "broken.json").read_text() == "{"
     assert state.existing("app").spec.scale.min == 0
+
+
+@pytest.mark.parametrize("pending", [True, False])
+def test_a_function_that_release_0_4_0_has_restricted_stays_closed(state, pending):
+    restriction = {"format": 1, "own": {"public": True}, "pending": pending}
+    spec = SPARSE | {"labels": {"io.funker.access": json.dumps(restriction)}}
+    function = {"spec": spec, "created": 1, "updated": 2}
+    (state.functions / "app.json").write_text(json.dumps(function))
+
+    migrate(state)
+
+    record = state.existing("app")
+    assert (record.spec.public, deployed_function(record, {"functions": {}}).http.public) == (
+        False,
+        False,
+    )
 
 
 def test_the_address_of_a_release_without_stored_options_is_found_in_its_log(state):

@@ -1,6 +1,8 @@
-"""What two versions allow in common, and how a restriction is stored."""
+"""What two versions allow in common, and how a function records other versions."""
 
 from __future__ import annotations
+
+import itertools
 
 import pytest
 from hypothesis import given
@@ -9,8 +11,15 @@ from hypothesis import strategies as st
 from funker.gateway.request.public_paths import is_below
 from funker.project.last_applied import dropped_options
 from funker.spec import FunctionSpec
-from funker.spec.access import LABEL, Access, AccessState, effects_of, options_of, with_own_access
-from funker.spec.labels import write_all_policies
+from funker.spec.access import (
+    LABEL,
+    Access,
+    OtherVersions,
+    effects_of,
+    limited_http,
+    options_of,
+    with_access,
+)
 from funker.spec.policies.allowed_ips import allows
 from funker.spec.policies.http_settings import HttpSettings
 
@@ -56,42 +65,54 @@ def test_lists_of_origins_with_nothing_in_common_still_replace_the_function_s_ow
     assert first.limited_to(second).origins
 
 
+@given(st.lists(accesses, min_size=2, max_size=5))
+def test_a_function_allows_no_more_than_any_version_with_live_replicas(versions):
+    others = OtherVersions()
+    for number, (old, new) in enumerate(itertools.pairwise(versions), start=1):
+        live = [*map(str, range(number))]
+        others = OtherVersions(replaced=others.replaced_by(old, new, live.copy))
+    for number, old in enumerate(versions[:-1]):
+        limit = others.replaced.get(str(number), versions[-1])
+        assert allowed(versions[-1].limited_to(limit)) <= allowed(old)
+
+
+def test_a_version_without_replicas_limits_no_later_one():
+    others = OtherVersions(replaced={"first": PRIVATE})
+    assert others.replaced_by(PUBLIC, PUBLIC, lambda: ["second"]) == {}
+
+
+def test_a_write_that_widens_nothing_lists_no_replicas():
+    assert OtherVersions().replaced_by(PUBLIC, PRIVATE, pytest.fail) == {}
+
+
+def test_replicas_that_a_killed_deploy_has_closed_stay_closed_until_they_have_stopped():
+    assert OtherVersions(PRIVATE).replaced_by(PUBLIC, PUBLIC, lambda: ["old"]) == {"old": PRIVATE}
+
+
 @given(accesses, accesses, accesses)
-def test_no_state_of_a_deploy_allows_more_than_the_versions_that_may_run(old, new, third):
-    prepared = AccessState(old, old).prepared_for(new)
-    written = prepared.with_version(new)
-    for state in (prepared, written, written.with_version(old)):
-        assert allowed(state.current) == allowed(old) & allowed(new)
-    overtaken = written.prepared_for(third).with_version(third)
-    assert allowed(overtaken.current) == allowed(old) & allowed(new) & allowed(third)
-    assert written.lifted().current == new
+def test_other_versions_are_recorded_beside_the_function_s_own_settings(own, upcoming, replaced):
+    own_labels = with_access({"team": "blue"}, own)
+    others = OtherVersions(upcoming, {"revision": replaced})
+    labels = others.applied_to(own_labels)
 
-
-@given(accesses, accesses)
-def test_a_restriction_is_stored_in_the_ordinary_settings(own, limit):
-    spec = own.applied_to(FunctionSpec(name="add", image="sha256:1", labels={"team": "blue"}))
-    state = AccessState(own, own).prepared_for(limit)
-
-    stored = state.to_stored(spec)
-    labels = state.to_labels(spec.labels | write_all_policies(spec))
-
-    assert Access.of(stored) == state.current
-    assert labels == stored.labels | write_all_policies(stored)
-    assert AccessState.from_stored(stored) == AccessState.from_labels(labels) == state
-    assert with_own_access(stored) == spec
+    assert (Access.from_labels(labels), OtherVersions.from_labels(labels)) == (own, others)
+    assert Access.of(limited_http(labels)) == own.limited_to(upcoming)
+    assert OtherVersions().applied_to(labels) == own_labels
 
 
 @pytest.mark.parametrize(
-    "text", ["", "[]", '{"format":2,"own":{"public":true},"pending":false}', '{"own":7}']
+    "text",
+    [
+        "",
+        "[]",
+        '{"format":2,"upcoming":null,"replaced":{}}',
+        '{"format":1,"upcoming":7,"replaced":{}}',
+        '{"format":1,"upcoming":{"public_paths":7},"replaced":{}}',
+        '{"format":1,"upcoming":null,"replaced":[]}',
+    ],
 )
-def test_a_label_that_cannot_be_read_widens_nothing(text):
-    assert AccessState.from_labels({LABEL: text}) == AccessState(PRIVATE, PRIVATE)
-
-
-def test_a_restriction_stays_pending_until_another_version_is_written():
-    prepared = AccessState(PUBLIC, PUBLIC).prepared_for(PRIVATE)
-    assert prepared.with_version(PUBLIC).is_pending
-    assert prepared.with_version(PRIVATE) == AccessState(PRIVATE, PRIVATE)
+def test_a_label_that_cannot_be_read_closes_the_function(text):
+    assert allowed(Access.of(limited_http(with_access({LABEL: text}, PUBLIC)))) <= allowed(PRIVATE)
 
 
 def test_each_setting_of_a_spec_is_part_of_its_access():
@@ -132,18 +153,13 @@ def test_a_limited_access_has_the_origins_that_both_allow(first, second, shared)
     assert Access(public=True, origins=first).limited_to(Access(origins=second)).origins == shared
 
 
-def test_a_restriction_that_an_earlier_process_has_stored_is_read():
-    labels = {"io.funker.access": '{"format":1,"own":{"public":true},"pending":true}'}
-    state = AccessState(PUBLIC, PRIVATE, is_pending=True)
-    assert AccessState.from_labels(labels) == state
-    defaults = {"funker.http.public": "false"}
-    assert state.to_labels({}) == labels | defaults
-
-
-def test_a_label_is_ignored_once_the_settings_have_been_widened_by_hand():
-    spec = FunctionSpec(name="add", image="sha256:1")
-    stored = AccessState(Access(paths=("/a",)), PRIVATE).to_stored(spec).changed(public=True)
-    assert AccessState.from_stored(stored) == AccessState(PUBLIC, PUBLIC)
+@pytest.mark.parametrize("pending", ["true", "false"])
+def test_a_restriction_of_release_0_4_0_is_the_function_s_own_setting(pending):
+    labels = {
+        "funker.http.public": "false",
+        "io.funker.access": f'{{"format":1,"own":{{"public":true}},"pending":{pending}}}',
+    }
+    assert Access.of(limited_http(labels)) == Access.from_labels(labels) == PRIVATE
 
 
 def test_messages_count_most_of_a_long_list_but_omit_no_option():

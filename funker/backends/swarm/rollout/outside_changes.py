@@ -7,8 +7,8 @@ from funker.backends.operations.held import require_held
 from funker.backends.swarm.engine.objects import Service
 from funker.backends.swarm.rollout.stop_first import resumed_spec
 from funker.backends.swarm.services.function_services import Services
-from funker.backends.swarm.services.service_reader import access_of
 from funker.backends.swarm.stack_versions import template_of
+from funker.spec.access import OtherVersions
 
 
 def require_unchanged(known: Service, latest: Service) -> None:
@@ -30,5 +30,5 @@ def reread(services: Services, known: Service) -> Service:
 
 def _settings(service: Service) -> tuple[object, ...]:
     spec = resumed_spec(service["Spec"])
-    labels = access_of(service).lifted().to_labels(spec.get("Labels") or {})
+    labels = OtherVersions().applied_to(spec.get("Labels") or {})
     return service["ID"], labels, template_of(spec)

@@ -49,6 +49,7 @@ from funker.backends.swarm.volumes.claim import claim, claimed
 from funker.backends.url_check import UrlCheck
 from funker.progress_log import report_progress, report_warning
 from funker.spec import FunctionSpec, SpecError
+from funker.spec.access import OtherVersions
 from funker.spec.labels import CREATED_LABEL
 
 
@@ -218,6 +219,10 @@ class ServiceRollout:
         separate(self._engine, desired_spec, removed_networks=removed_networks)
         if self._before and (created := labels_of(self._before).get(CREATED_LABEL)):
             desired_spec["Labels"][CREATED_LABEL] = created
+        if self._before:  # so that an unchanged function has equal labels
+            replaced = OtherVersions.from_labels(labels_of(self._before)).replaced
+            others = OtherVersions(replaced=replaced)
+            desired_spec["Labels"] = others.applied_to(desired_spec["Labels"])
         return desired_spec, resolved.warnings
 
 

@@ -6,11 +6,11 @@ import copy
 import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
+from dataclasses import replace
 
 import docker.auth
 import docker.errors
 
-from funker.backends.access_change import access_after_write
 from funker.backends.errors import (
     BackendError,
     NameTaken,
@@ -41,14 +41,16 @@ from funker.backends.swarm.services.tasks import (
     POLL_INTERVAL_S,
     TERMINAL_STATES,
     dead_slots,
+    live_tasks,
     mark_orphaned,
+    revision_of,
     state_of,
     stopping_tasks,
     surplus_replicas,
 )
 from funker.names import lookup
 from funker.progress_log import report_progress
-from funker.spec.access import AccessState
+from funker.spec.access import Access, OtherVersions, with_access
 from funker.spec.labels import FUNCTION_LABEL, PINNED_LABEL, STOPPED_LABEL, read_policies
 
 #: Extra time after the stop grace period for the swarm to report that a replica has stopped.
@@ -184,13 +186,11 @@ class Services:
     ) -> None:
         """Write a new spec, but keep the autoscaler's replica count, clamped to the new limits.
 
-        With `restart`, all tasks are replaced, like `docker service update --force`. A function's
-        access never widens. Raises like `access_after_write`, unless the write `is_undo`. `check`
-        gets the service that the write would replace, and may raise.
+        With `restart`, all tasks are replaced, like `docker service update --force`. `check` gets
+        the service that the write would replace, and may raise.
         """
         labels = desired_spec.get("Labels") or {}
         policy = read_policies(labels).active_scale
-        own_access = AccessState.from_labels(labels).own
 
         def read_and_write() -> None:
             latest = self._inspect(service_id, desired_spec["Name"])
@@ -203,16 +203,12 @@ class Services:
             replicas = desired_replicas(latest["Spec"])
             if policy and replicas is not None and policies_of(latest).active_scale:
                 desired_spec["Mode"] = {"Replicated": {"Replicas": max(1, policy.clamp(replicas))}}
-            if is_undo:
-                access = access_of(latest).with_version(own_access)
-            else:
-                access = access_after_write(desired_spec["Name"], access_of(latest), own_access)
             self._engine.api.update_service(
                 service_id,
                 latest["Version"]["Index"],
                 task_template=desired_spec["TaskTemplate"],
                 name=desired_spec["Name"],
-                labels=access.to_labels(labels),
+                labels=self._labels_replacing(latest, desired_spec),
                 mode=desired_spec["Mode"],
                 update_config=desired_spec.get("UpdateConfig"),
                 rollback_config=desired_spec.get("RollbackConfig"),
@@ -223,6 +219,20 @@ class Services:
             retry_on_conflict(read_and_write)
         except docker.errors.APIError as exc:
             raise removed_network_error(exc) or exc from exc.__cause__
+
+    def _labels_replacing(self, latest: Service, spec: ServiceSpec) -> dict[str, str]:
+        """Return the spec's labels, with the access of the replicas that the spec replaces."""
+
+        def old_revisions() -> set[str]:
+            live = (task["Spec"] for task in live_tasks(self.tasks(latest)))
+            revisions = map(revision_of, (latest["Spec"]["TaskTemplate"], *live))
+            return {*revisions} - {revision_of(spec["TaskTemplate"])}
+
+        labels = spec.get("Labels") or {}
+        replaced = OtherVersions.from_labels(labels_of(latest)).replaced_by(
+            access_of(latest), Access.from_labels(labels), old_revisions
+        )
+        return replace(OtherVersions.from_labels(labels), replaced=replaced).applied_to(labels)
 
     def scale(self, service: Service, replicas: int) -> bool:
         """Set the replica count, and return whether anything changed. Pins autoscaled functions."""
@@ -306,11 +316,11 @@ class Services:
             if container_of(latest) != container_of(service):
                 return
             force = latest["Spec"]["TaskTemplate"].get("ForceUpdate", 0)
-            earlier = access_of({"Spec": spec}).current
-            access = earlier.limited_to(access_of(latest).current)
+            earlier = access_of({"Spec": spec})
+            access = earlier.limited_to(access_of(latest))
             networks = latest["Spec"]["TaskTemplate"].get("Networks") or []
             latest["Spec"] = {**copy.deepcopy(spec), "Mode": latest["Spec"]["Mode"]}
-            latest["Spec"]["Labels"] = AccessState(access, access).to_labels(labels_of(latest))
+            latest["Spec"]["Labels"] = with_access(labels_of(latest), access)
             latest["Spec"]["TaskTemplate"]["ForceUpdate"] = force
             if access != earlier:  # an app that has become private stays off the network `funker`
                 latest["Spec"]["TaskTemplate"]["Networks"] = networks
@@ -318,19 +328,18 @@ class Services:
 
         return self._edit(service, restore)
 
-    def update_access(
-        self, service: Service, change: Callable[[AccessState], AccessState]
-    ) -> AccessState:
-        """Change the labels that hold a function's access, and return the result."""
-        access = access_of(service)
+    def set_upcoming_access(self, service: Service, upcoming: Access | None) -> Access | None:
+        """See `AccessManager.set_upcoming_access`."""
+        others = OtherVersions()
 
         def apply(latest: Service) -> None:
-            nonlocal access
-            access = change(access_of(latest))
-            latest["Spec"]["Labels"] = access.to_labels(labels_of(latest))
+            nonlocal others
+            labels = labels_of(latest)
+            others = OtherVersions.from_labels(labels)
+            latest["Spec"]["Labels"] = replace(others, upcoming=upcoming).applied_to(labels)
 
         self._edit(service, apply, cached=service)
-        return access
+        return others.upcoming
 
     def unpin(self, service: Service) -> bool:
         """Resume autoscaling, and return whether the function was pinned. Raises `NoPolicy`."""

@@ -25,7 +25,7 @@ from funker.backends.swarm.services.service_reader import (
     networks_of,
     variables_of,
 )
-from funker.spec.labels import read_http
+from funker.spec.access import limited_http
 from funker.spec.reserved_variables import PORT_VARIABLE
 
 #: The container label with an app's network. Comparisons of tasks with their service ignore the
@@ -39,7 +39,7 @@ def required_network(spec: ServiceSpec) -> str:
     No gateway serves a function without a key, so its callers have to reach it directly.
     """
     labels = spec.get("Labels") or {}
-    http = read_http(labels)
+    http = limited_http(labels)
     is_server = http.port is not None or PORT_VARIABLE in variables_of(spec)
     is_restricted = is_server and http.restricts_clients and has_key(spec)
     return separate_network(labels) if is_restricted else NETWORK

@@ -31,7 +31,7 @@ from funker.images.dockerfiles.runtime_dockerfile import UID
 from funker.protocol.defaults import DEFAULT_HANDLER_TIMEOUT_S, SECRET_VARIABLE_PREFIX
 from funker.protocol.key_files import CLIENT_FILE
 from funker.spec import FunctionSpec, Network, SpecError, parse_duration
-from funker.spec.access import AccessState, with_own_access
+from funker.spec.access import Access, OtherVersions
 from funker.spec.attachments import Mount
 from funker.spec.function import FunctionSettings
 from funker.spec.labels import (
@@ -101,8 +101,8 @@ def policies_of(service: Service) -> Policies:
     return replace(policies, scale=None, pinned=False, problems=(*policies.problems, problem))
 
 
-def access_of(service: Service) -> AccessState:
-    return AccessState.from_labels(labels_of(service))
+def access_of(service: Service) -> Access:
+    return Access.from_labels(labels_of(service))
 
 
 def is_updating(service: Service) -> bool:
@@ -261,7 +261,7 @@ def spec_of(service: Service, networks: Mapping[str, str]) -> FunctionSpec:
     """Return the function spec that would deploy to this service. `networks` maps IDs to names.
 
     Omits what a deploy adds automatically: the key, Funker's network, the node constraint for a
-    local image, the default user, and a restriction of its access. Raises `SpecError` if no deploy
+    local image, the default user, and the access of other versions. Raises `SpecError` if no deploy
     could create the service.
     """
     image = str(container_of(service).get("Image") or "")
@@ -272,7 +272,7 @@ def spec_of(service: Service, networks: Mapping[str, str]) -> FunctionSpec:
             attachments.append(Network(name=name, aliases=tuple(aliases)))
         elif aliases:  # in a spec, `funker` stands for whichever of them the function is on
             attachments.append(Network(name=NETWORK, aliases=tuple(aliases)))
-    stored = FunctionSpec(
+    return FunctionSpec(
         **_settings(service),
         # A stack file may refer to the image by tag, without a digest.
         image=image if "sha256:" in image else f"{image}@sha256:",
@@ -280,7 +280,6 @@ def spec_of(service: Service, networks: Mapping[str, str]) -> FunctionSpec:
         platform=read_platform(service["Spec"]["TaskTemplate"].get("Placement") or {}),
         networks=tuple(attachments),
     )
-    return with_own_access(stored)
 
 
 def valid_settings(service: Service) -> FunctionSettings:
@@ -298,7 +297,7 @@ def valid_settings(service: Service) -> FunctionSettings:
 
 def _settings(service: Service) -> dict[str, Any]:
     template = service["Spec"]["TaskTemplate"]
-    labels = labels_of(service)
+    labels = OtherVersions().applied_to(labels_of(service))
     container = container_of(service)
     port = read_port(labels)
     policies = policies_of(service)

@@ -8,18 +8,21 @@ it as filled and never refills it.
 from __future__ import annotations
 
 import collections
+import hashlib
+import json
 import math
 import re
-from collections.abc import Container, Sequence
+from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
 from funker.backends.errors import LOGIN_HINT, DeployFailed, ImageMissing, NoNodeFits
-from funker.backends.models import OldReplicas
+from funker.backends.models import OldReplica
 from funker.backends.swarm.engine.objects import ServiceSpec, Task, TaskTemplate
 from funker.backends.swarm.services.placement import REGISTRY_HINT
 from funker.backends.swarm.services.service_reader import desired_replicas, unix_time
-from funker.backends.swarm.services.service_spec import specs_equal
+from funker.backends.swarm.services.service_spec import normalized_spec, specs_equal
+from funker.spec.access import Access
 
 #: Interval for polling tasks, for which the swarm emits no events.
 POLL_INTERVAL_S = 0.2
@@ -181,17 +184,25 @@ def version_fields(template: TaskTemplate) -> dict[str, Any]:
     return {key: value for key, value in template.items() if key not in ("Networks", "Placement")}
 
 
-def old_replicas(spec: ServiceSpec, tasks: Sequence[Task]) -> OldReplicas:
-    """Return the replicas that run another version than the service's spec."""
-    current = version_fields(spec["TaskTemplate"])
-    states = {
-        f"{spec['Name']}.{_slot(task)}.{task['ID']}": state_of(task)
-        for task in tasks
-        if not specs_equal(version_fields(task["Spec"]), current)
-    }
-    return OldReplicas(
-        alive=frozenset(name for name, state in states.items() if state in ACTIVE_STATES),
-        unreachable=frozenset(name for name, state in states.items() if state == "orphaned"),
+def revision_of(template: TaskTemplate) -> str:
+    """Return a hash that is the same for a service's template and for the tasks made from it."""
+    text = json.dumps(normalized_spec(version_fields(template)), sort_keys=True)
+    return hashlib.sha256(text.encode()).hexdigest()[:12]
+
+
+def live_tasks(tasks: Sequence[Task]) -> list[Task]:
+    """Return the tasks that are running or may yet start, including those on lost nodes."""
+    return [task for task in tasks if state_of(task) in (*ACTIVE_STATES, "orphaned")]
+
+
+def old_replicas(
+    name: str, tasks: Sequence[Task], replaced: Mapping[str, Access]
+) -> tuple[OldReplica, ...]:
+    """Return the replicas of a function that belong to `OtherVersions.replaced`."""
+    return tuple(
+        OldReplica(f"{name}.{_slot(task)}.{task['ID']}", access, state_of(task) == "orphaned")
+        for task in live_tasks(tasks)
+        if (access := replaced.get(revision_of(task["Spec"]))) is not None
     )
 
 

@@ -8,10 +8,9 @@ import pytest
 
 from funker.backends.models import DeployedFunction
 from funker.protocol.status import CrashLoop, FunctionStatus, RouterStatus
-from funker.reconciler.commands import ForgetRollouts, LiftAccess, RunStep, SaveRollout
+from funker.reconciler.commands import ForgetRollouts, RunStep, SaveRollout
 from funker.reconciler.rollout.tracker import RolloutTracker
 from funker.spec import FunctionSpec
-from funker.spec.access import Access, AccessState
 from funker.spec.canary import as_canary
 from funker.spec.rollout import RolloutRecord
 from tests.unit.version_history import History
@@ -19,16 +18,11 @@ from tests.unit.version_history import History
 ADD = FunctionSpec(name="add", image="sha256:1")
 SERVING = FunctionStatus(free=1)
 LOOPING = FunctionStatus(crash_loop=CrashLoop(crashes=3, how="exited with status 1", uptime_s=5))
-WITHHELD = AccessState(Access(public=True), Access())
 RECORD = RolloutRecord(function="add", kind="deploy", id="1", phase="watching", started=0)
 
 
 def deployed(spec, **state):
     return DeployedFunction(spec=spec, labels=spec.labels, **{"wanted": 1, "running": 1} | state)
-
-
-def restricted(access=WITHHELD, name="add", **state):
-    return deployed(access.to_stored(ADD.changed(name=name)), **state)
 
 
 FUNCTION, CANARY = deployed(ADD), deployed(as_canary(ADD, 0.1))
@@ -83,8 +77,9 @@ def test_a_decision_is_stored_before_its_step_runs_and_commands_do_not_overlap()
 def test_a_function_with_a_command_in_progress_does_not_delay_another():
     reconciler = with_new_version()
     reconciler.plan()
-    reconciler.functions += (restricted(name="other", wanted=0),)
-    assert reconciler.plan() == [LiftAccess("other")]
+    other = ADD.changed(name="other")
+    reconciler.functions += (deployed(other), deployed(as_canary(other, 0.1)))
+    assert [(type(each), each.name) for each in reconciler.plan()] == [(SaveRollout, "other")]
 
 
 def test_a_new_reconciler_runs_the_step_of_a_stored_decision():
@@ -229,41 +224,3 @@ def test_records_in_progress_are_listed_first_and_then_the_newest():
         tracker = RolloutTracker()
         tracker.load(reversed(listed))
         assert (tracker.records("add"), tracker.records("other")) == (listed, [])
-
-
-# Access
-
-
-@pytest.mark.parametrize(
-    ("function", "status", "is_lifted"),
-    [
-        pytest.param(restricted(), SERVING, True, id="free"),
-        pytest.param(restricted(), FunctionStatus(busy=1), True, id="busy"),
-        pytest.param(restricted(wanted=0), FunctionStatus(), True, id="asleep"),
-        pytest.param(restricted(), FunctionStatus(), False, id="no replica"),
-        pytest.param(restricted(), FunctionStatus(free=1, failing="no"), False, id="failing"),
-        pytest.param(restricted(updating=True), SERVING, False, id="updating"),
-        pytest.param(restricted(replace(WITHHELD, is_pending=True)), SERVING, False, id="pending"),
-        pytest.param(FUNCTION, SERVING, False, id="unrestricted"),
-    ],
-)
-def test_access_is_lifted_only_for_a_version_that_is_rolled_out_and_works(
-    function, status, is_lifted
-):
-    reconciler = Reconciler(function)
-    reconciler.statuses["add"] = status
-    assert reconciler.plan() == ([LiftAccess("add")] if is_lifted else [])
-
-
-def test_the_access_of_a_stack_s_function_is_not_lifted():
-    reconciler = Reconciler(restricted(wanted=0, stack="shop", version="one"))
-    reconciler.store(*reconciler.plan())
-    assert reconciler.plan() == []
-
-
-def test_lifting_is_tried_again_every_two_seconds_while_access_is_withheld():
-    reconciler = Reconciler(restricted(wanted=0))
-    (lift,) = reconciler.plan()
-    assert reconciler.tracker.is_in_progress("add")
-    reconciler.tracker.on_done(lift, None, reconciler.now)
-    assert (reconciler.plan(1.5), reconciler.plan(0.5)) == ([], [lift])
