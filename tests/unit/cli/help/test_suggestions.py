@@ -176,5 +176,6 @@ def test_docker_s_build_options_lead_to_ours():
 
 def test_rm_explains_that_f_is_not_force(run_cli, fake_backend, hint):
     assert hint("rm -f add").startswith("-f names the project file")
-    assert "so add isn't removed" in run_cli("rm", "-f", "add", "echo", "-y")[2]
-    assert list(fake_backend.deployed()) == ["add"]
+    code, _, err = run_cli("rm", "-f", "add", "echo", "-y")
+    assert (code, "`funker rm -y add echo`" in err) == (2, True)
+    assert sorted(fake_backend.deployed()) == ["add", "echo"]
