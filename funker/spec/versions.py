@@ -160,9 +160,8 @@ def _comparable(spec: FunctionSpec) -> FunctionSpec:
 
 def in_order(spec: FunctionSpec) -> FunctionSpec:
     """Return the spec with the lists sorted whose order makes no difference."""
-    return spec.changed(
-        **{name: sorted(getattr(spec, name), key=repr) for name in _UNORDERED_FIELDS}
-    )
+    ordered = {name: tuple(sorted(getattr(spec, name), key=repr)) for name in _UNORDERED_FIELDS}
+    return spec.model_copy(update=ordered)
 
 
 def with_version_labels(
