@@ -29,6 +29,12 @@ def require_rootful(info: EngineInfo) -> None:
             hint="Use an engine that runs as root (`docker context use default`, without "
             "DOCKER_HOST), or run without Docker: `funker up --backend local`.",
         )
+    if _has_security_option(info, "userns"):
+        raise UnsupportedHost(
+            "Docker runs with `userns-remap`, so no service can open its socket",
+            hint="Remove that option from the daemon.json of the managers, or run without Docker: "
+            "`funker up --backend local`.",
+        )
 
 
 def has_selinux(info: EngineInfo, services: Iterable[Service]) -> bool:

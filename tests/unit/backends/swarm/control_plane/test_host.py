@@ -25,10 +25,14 @@ def set_host(controller, socket=DEFAULT, **fields):
 
 
 @pytest.mark.parametrize("command", ["up", "up --dry-run"])
-def test_rootless_docker_is_refused_before_any_change(controller, command):
-    set_host(controller, SecurityOptions=["name=seccomp,profile=builtin", "name=rootless"])
+@pytest.mark.parametrize(
+    ("option", "error"),
+    [("rootless", "rootless mode, which has no overlay networks"), ("userns", "`userns-remap`")],
+)
+def test_docker_without_real_root_is_refused_before_any_change(controller, command, option, error):
+    set_host(controller, SecurityOptions=["name=seccomp,profile=builtin", f"name={option}"])
     before = controller.snapshot()
-    assert "rootless mode, which has no overlay networks" in controller.run(command)["error"]
+    assert error in controller.run(command)["error"]
     assert "--backend local" in controller.errors
     assert controller.snapshot() == before
 
