@@ -114,6 +114,8 @@ class ReportedTraefik(NamedTuple):
     has_only_labels: bool = False
     #: The port at which it may serve its API. 0 if its options show that it serves none.
     api_port: int = 8080
+    #: Its option `api.basePath`, without a final slash.
+    api_base_path: str = ""
     #: Whether that port is published, so that Funker must not add a router to it.
     is_api_port_published: bool = False
     #: Whether its options give an entry point a middleware.

@@ -30,6 +30,9 @@ NETWORK = {"Id": "n", "Name": "proxy", "Scope": "swarm"}
 LOGIN = {"basicAuth": {"users": [USERS]}}
 
 
+BASE_PATH = "/proxy"
+
+
 class Site:
     """A service with its Traefik. The provider judges the service anew at each poll."""
 
@@ -44,6 +47,7 @@ class Site:
         )
         self.port = free_port()
         self.api_port = free_port()
+        self.base_path = BASE_PATH if f"--api.basepath={BASE_PATH}" in options else ""
         defaults = {
             "routers.site.rule": "Host(`site.test`)",
             "services.site.loadbalancer.server.port": str(self.app.port),
@@ -111,8 +115,10 @@ class Site:
         upstream = Upstream(
             web.port, ["127.0.0.0/8"], routes=web.routes, original=original, verdict=self.verdict
         )
-        traefik = ReportedTraefik(addresses=[LOOPBACK], api_port=self.api_port)
-        config = asyncio.run(TraefikApi(SIGNER).read(LOOPBACK, self.api_port, max_age_s=0))
+        traefik = ReportedTraefik(
+            addresses=[LOOPBACK], api_port=self.api_port, api_base_path=self.base_path
+        )
+        config = asyncio.run(TraefikApi(SIGNER).read(LOOPBACK, traefik, max_age_s=0))
         selection = Selection(LOOPBACK, f"{LOOPBACK}:{self.gateway.port}", ())
         directory = Directory({"site": upstream}, SIGNER, [traefik])
         document = document_for(selection, directory, SIGNER, config)
@@ -165,6 +171,18 @@ def test_the_api_answers_only_the_gateway_s_own_requests(start):
     assert get(site.api_port, "", "/api/http/routers", host).status == 404
     assert get(site.api_port, "other", "/api/rawdata").status == 404
     assert get(site.port, "", "/api/rawdata", host).status == 404
+
+
+def test_the_api_is_read_under_its_base_path(program, start):
+    if version_of(program) < (3, 3):
+        pytest.skip("this Traefik has no `api.basePath`")
+    assert start({}, options=[f"--api.basepath={BASE_PATH}"]).verdict == CLEARED
+
+
+def test_an_entry_point_on_a_later_page_of_the_api_counts(start):
+    first_page = [f"--entrypoints.a{number}.address={LOOPBACK}:0" for number in range(100)]
+    last = "--entrypoints.web.http.middlewares=own@swarm"
+    assert start({}, OWN_LOGIN, [*first_page, last]).verdict == OBJECTED
 
 
 OWN_LOGIN = {"middlewares.own.basicauth.users": USERS}

@@ -124,7 +124,7 @@ def _api_access(proxy: str, directory: Directory, signer: Signer) -> ApiAccess |
     subnet = directory.subnet_of(proxy)
     if not (traefik.api_port and subnet) or traefik.is_api_port_published:
         return None
-    return ApiAccess(signer.api_host(proxy), subnet)
+    return ApiAccess(signer.api_host(proxy), subnet, traefik.api_base_path)
 
 
 def _parameters(head: Head) -> list[tuple[str, str]]:

@@ -106,8 +106,8 @@ class ProviderEndpoint:
         return _NO_TOKEN if reply["code"] == Unauthorized.code else NO_ROUTER
 
     async def _document(self, selection: Selection, *, max_age_s: float) -> Document:
-        port = self._directory().traefik_at(selection.proxy).api_port
-        config = await self._api.read(selection.proxy, port, max_age_s=max_age_s)
+        traefik = self._directory().traefik_at(selection.proxy)
+        config = await self._api.read(selection.proxy, traefik, max_age_s=max_age_s)
         directory = self._directory()
         cached = self._documents.get(selection)
         if cached is not None and cached[0] is directory and cached[1] is config:

@@ -203,7 +203,7 @@ class ProxyPort:
             if not (route.is_untied and upstream.routes):
                 return None
             traefik = self.directory.traefik_at(head.client)
-            config = await self._api.read(head.client, traefik.api_port, max_age_s=max_age_s)
+            config = await self._api.read(head.client, traefik, max_age_s=max_age_s)
             copy, verdict = judge(upstream, traefik, config)
             is_unreadable = verdict.kind == UNOBSERVED and verdict.delay_s > 0
             if copy is Copy.UNTIED and not is_unreadable:

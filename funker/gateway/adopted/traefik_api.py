@@ -9,6 +9,7 @@ import time
 from dataclasses import dataclass, field
 
 from funker.gateway.adopted.directory import Signer
+from funker.protocol.upstreams import ReportedTraefik
 from funker.spec.adoption.traefik.provider import API_PATHS
 from funker.spec.adoption.traefik.running_config import RunningConfig
 
@@ -18,6 +19,8 @@ READ_TIMEOUT_S = 3.0
 MAX_RESPONSE_BYTES = 32 * 2**20
 #: The number of addresses whose configuration is cached. Each new task of Traefik has another.
 MAX_CACHED_ADDRESSES = 64
+#: A page has 100 items by default. No response within the size limit has this many.
+_ALL_PAGES = f"per_page={MAX_RESPONSE_BYTES}"
 
 
 @dataclass(slots=True)
@@ -34,9 +37,11 @@ class TraefikApi:
         self._signer = signer
         self._readings: dict[str, _Reading] = {}
 
-    async def read(self, address: str, port: int, *, max_age_s: float) -> RunningConfig | None:
+    async def read(
+        self, address: str, traefik: ReportedTraefik, *, max_age_s: float
+    ) -> RunningConfig | None:
         """Return the configuration, as the same object until it changes. None if unreadable."""
-        if not port:
+        if not traefik.api_port:
             return None
         oldest = time.monotonic() - max_age_s
         if address not in self._readings and len(self._readings) >= MAX_CACHED_ADDRESSES:
@@ -45,19 +50,20 @@ class TraefikApi:
         if reading.started_at < oldest:
             async with reading.lock:
                 if reading.started_at < oldest:
-                    await self._refresh(reading, address, port)
+                    await self._refresh(reading, address, traefik)
         return reading.config
 
     def latest(self, address: str) -> RunningConfig | None:
         """Return the result of the last `read`, whatever its age."""
         return self._readings[address].config if address in self._readings else None
 
-    async def _refresh(self, reading: _Reading, address: str, port: int) -> None:
+    async def _refresh(self, reading: _Reading, address: str, traefik: ReportedTraefik) -> None:
         started_at = time.monotonic()
         host = self._signer.api_host(address)
+        paths = (f"{traefik.api_base_path}{path}?{_ALL_PAGES}" for path in API_PATHS)
         try:
             async with asyncio.timeout(READ_TIMEOUT_S):
-                bodies = [await _get(address, port, host, path) for path in API_PATHS]
+                bodies = [await _get(address, traefik.api_port, host, path) for path in paths]
             if bodies != reading.bodies:
                 reading.config = RunningConfig(*map(json.loads, bodies))
                 reading.bodies = bodies

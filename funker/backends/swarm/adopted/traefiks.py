@@ -31,6 +31,7 @@ def reported_traefik(
         label_provider=traefik.label_provider,
         has_only_labels=traefik.has_only_labels,
         api_port=traefik.api_port if may_have_api else 0,
+        api_base_path=traefik.options.get("api.basepath", "").rstrip("/"),
         is_api_port_published=traefik.api_port in traefik.published_ports,
         has_entry_point_middlewares=bool(traefik.entry_point_middlewares),
         unqualified_middlewares=traefik.unqualified_middlewares,

@@ -47,6 +47,7 @@ class ApiAccess(NamedTuple):
     #: A secret host name. Unlike a header, it has the same matcher in both syntaxes of rules.
     host: str
     subnet: str
+    base_path: str = ""
 
 
 def build_document(
@@ -81,7 +82,7 @@ def header_middleware(service: ProvidedService) -> str:
 
 
 def _api_router(access: ApiAccess) -> dict[str, Any]:
-    paths = " || ".join(f"Path(`{path}`)" for path in API_PATHS)
+    paths = " || ".join(f"Path(`{access.base_path}{path}`)" for path in API_PATHS)
     rule = f"Host(`{access.host}`) && ClientIP(`{access.subnet}`) && Method(`GET`) && ({paths})"
     return {"rule": rule, "entryPoints": ["traefik"], "service": "api@internal"}
 

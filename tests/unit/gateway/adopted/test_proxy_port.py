@@ -26,7 +26,7 @@ async def gateway(*, has_replica=False, **upstream):
     api = SimpleNamespace(rawdata=HARMLESS, reads=0)
 
     async def respond(reader, writer):
-        path = (await reader.readuntil(b"\r\n\r\n")).split()[1].decode()
+        path = (await reader.readuntil(b"\r\n\r\n")).split()[1].decode().partition("?")[0]
         api.reads += path == "/api/rawdata"
         bodies = {"/api/entrypoints": [], "/api/overview": {"providers": ["Swarm"]}}
         writer.write(
