@@ -2,18 +2,24 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any
 
-from funker.backends.swarm.engine.objects import ImageConfig, Service
+from funker.backends.swarm.engine.objects import ImageConfig, Node, Service
+from funker.backends.swarm.services.placement import engine_version
 from funker.backends.swarm.services.service_reader import container_of, variables_of
 from funker.spec.adoption.docker_check import DockerCheck
 
 
-def docker_check(service: Service, image: ImageConfig) -> DockerCheck:
-    """`image` is empty if it is unknown."""
+def docker_check(service: Service, image: ImageConfig, nodes: Sequence[Node] = ()) -> DockerCheck:
+    """`image` is empty if it is unknown. Of the `nodes`, the one with the oldest engine counts."""
     fields: dict[str, Any] = {"Test": ["NONE"] if image else []}
     for check in (image.get("Healthcheck"), container_of(service).get("Healthcheck")):
         fields |= {name: value for name, value in (check or {}).items() if value}
+    # Docker 25 has added `start_interval`, and Docker 27 a default for it.
+    first_version = (25,) if "StartInterval" in fields else (27,)
+    if any(engine_version(node) < first_version for node in nodes):
+        fields["StartPeriod"] = 0  # the ordinary interval applies
     image_variables = dict(variable.partition("=")[::2] for variable in image.get("Env") or ())
     return DockerCheck(
         test=tuple(fields["Test"]),

@@ -8,10 +8,9 @@ and so do replicas that load slowly.
 
 from __future__ import annotations
 
-import re
-
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Healthcheck, Service, ServiceSpec
+from funker.backends.swarm.services.placement import engine_version
 from funker.backends.swarm.services.references import image_config
 from funker.backends.swarm.services.service_reader import container_of, isolation_of
 from funker.backends.swarm.services.service_spec import NANOSECONDS, NO_HEALTH_CHECK
@@ -26,7 +25,7 @@ _LEGACY_INTERVAL_S = 15
 #: One day, used for intervals and timeouts that should never elapse.
 _NEVER_S = 86_400
 #: The first engine version that supports `StartInterval` in swarm mode.
-_START_INTERVAL_MIN_VERSION = [25, 0, 1]
+_START_INTERVAL_MIN_VERSION = (25, 0, 1)
 
 
 def set_health_check(engine: Engine, desired_spec: ServiceSpec, pong: Pong) -> None:
@@ -65,12 +64,7 @@ def _spec(test: list[str], *, interval_s: int) -> Healthcheck:
 
 def _interval(engine: Engine) -> int:
     """Return the check interval in seconds. A container needs no checks once it is healthy."""
-    versions = [node["Description"]["Engine"]["EngineVersion"] for node in engine.api.nodes()]
-    parsed_versions = (
-        [int(number) for number in re.findall(r"\d+", version)[:3]] for version in versions
+    is_supported = all(
+        engine_version(node) >= _START_INTERVAL_MIN_VERSION for node in engine.api.nodes()
     )
-    return (
-        _NEVER_S
-        if all(version >= _START_INTERVAL_MIN_VERSION for version in parsed_versions)
-        else _LEGACY_INTERVAL_S
-    )
+    return _NEVER_S if is_supported else _LEGACY_INTERVAL_S

@@ -193,6 +193,12 @@ def _node_attribute(key: str, node: Node) -> str | None:
     return attributes.get(lowered)
 
 
+def engine_version(node: Node) -> tuple[int, ...]:
+    """Return up to three numbers. Empty if the node hasn't reported its engine."""
+    engine = (node.get("Description") or {}).get("Engine") or {}
+    return tuple(int(number) for number in re.findall(r"\d+", engine.get("EngineVersion", ""))[:3])
+
+
 def hostname(node: Node) -> str:
     return str((node.get("Description") or {}).get("Hostname") or node["ID"])
 

@@ -7,11 +7,10 @@ sleep on networks of their own, are at risk.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping, Sequence
 
 from funker.backends.swarm.engine.objects import Node
-from funker.backends.swarm.services.placement import hostname
+from funker.backends.swarm.services.placement import engine_version, hostname
 
 _FIRST_AFFECTED = (28, 0, 0)
 _FIRST_FIXED = (29, 2, 1)
@@ -22,7 +21,9 @@ _ADOPTION_SETTINGS = ("FUNKER_TRAEFIK", "FUNKER_PROXY_NETWORK", "FUNKER_PROMETHE
 def lost_network_warning(nodes: Sequence[Node], settings: Mapping[str, str]) -> str:
     """Return the warning for a controller with these settings, or "" if none is needed."""
     affected = sorted(
-        f"{hostname(node)} ({_version(node)})" for node in nodes if _is_affected(_version(node))
+        f"{hostname(node)} ({node['Description']['Engine']['EngineVersion']})"
+        for node in nodes
+        if _FIRST_AFFECTED <= engine_version(node) < _FIRST_FIXED
     )
     if not (affected and any(map(settings.get, _ADOPTION_SETTINGS))):
         return ""
@@ -30,13 +31,3 @@ def lost_network_warning(nodes: Sequence[Node], settings: Mapping[str, str]) -> 
         f"Docker on {', '.join(affected)} can start a task without its network, which delays the "
         f"wake-up of an adopted service. Upgrade to {'.'.join(map(str, _FIRST_FIXED))} or later"
     )
-
-
-def _version(node: Node) -> str:
-    engine = (node.get("Description") or {}).get("Engine") or {}
-    return str(engine.get("EngineVersion") or "")
-
-
-def _is_affected(version: str) -> bool:
-    numbers = tuple(int(number) for number in re.findall(r"\d+", version)[:3])
-    return _FIRST_AFFECTED <= numbers < _FIRST_FIXED

@@ -64,3 +64,17 @@ def test_a_plain_request_is_recognized(script, fields):
 )
 def test_anything_else_is_left_to_docker(script):
     assert check_of("CMD-SHELL", script).request is None
+
+
+@pytest.mark.parametrize(
+    ("engine", "start_interval_s", "delay_s"),
+    [("24.0.9", 1, 30), ("25.0.1", 1, 1), ("26.1.5+dfsg1", 0, 30), ("27.0.0", 0, 5)],
+)
+def test_the_interval_during_the_start_period_depends_on_the_engine(
+    engine, start_interval_s, delay_s
+):
+    fields = {"Test": ["CMD", "true"], "StartPeriod": 10**11}
+    fields["StartInterval"] = start_interval_s * 10**9
+    service = {"Spec": {"TaskTemplate": {"ContainerSpec": {"Healthcheck": fields}}}}
+    nodes = [{"Description": {"Engine": {"EngineVersion": each}}} for each in (engine, "29.7.2")]
+    assert docker_check(service, {}, nodes).delay_s == delay_s
