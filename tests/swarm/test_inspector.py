@@ -60,7 +60,10 @@ def test_anonymous_volumes_and_files_written_after_readiness_are_found(engine, c
             result = until(lambda: inspector.result("app"))
             return result.volumes, result.files, result.error
 
-        run(container, "touch /tmp/upload /named/data && mkfifo /srv/pipe")
+        run(
+            container,
+            "touch /tmp/upload /named/data && mkdir -p /srv/a/empty && mkfifo /srv/a/pipe",
+        )
         assert inspect() == (("/declared", "/named/below", "/unnamed"), (), "")
 
         run(container, "touch /app/db.sqlite && echo >> /etc/passwd")
@@ -74,6 +77,21 @@ def test_anonymous_volumes_and_files_written_after_readiness_are_found(engine, c
         container.kill()
         container.wait()
         assert inspect() == ((), (), "the container has stopped")
+
+
+def test_a_named_volume_in_memory_counts_once_it_has_a_file(engine, name):
+    volume = engine.volumes.create(name, driver_opts={"type": "tmpfs", "device": "tmpfs"})
+    options = {"mounts": [Mount("/data", name)], "network_mode": "none", "detach": True}
+    container = engine.containers.run(os.environ["FUNKER_BASE"], ["sleep", "infinity"], **options)
+    check = container_check.Check(container.id, time.time())
+    try:
+        run(container, "mkdir /data/uploads && mkfifo /data/pipe")
+        assert container_check.run(engine.api, check) == container_check.Findings((), ())
+        run(container, "echo text > /data/uploads/file")
+        assert container_check.run(engine.api, check).volumes == ("/data",)
+    finally:
+        container.remove(force=True)
+        volume.remove()
 
 
 def findings(engine, container, ready_at):
@@ -95,7 +113,6 @@ BACKDATED_WRITES = {
     "/etc/issue": "cp -p /etc/debian_version /etc/issue",
     "/opt/a/b/c": "mkdir -p /opt/a/b && touch -d 2001-01-01 /opt/a/b/c /opt/a/b /opt/a /opt",
     "/mnt/renamed": "mv /mnt/file /mnt/renamed",
-    "/home/renamed": "mv /home/tree /home/renamed",
     "/root/future": "touch -d 2099-01-01 /root/future",
     "/media/a\nb": "touch -d 2001-01-01 '/media/a\nb'",
 }
@@ -104,7 +121,7 @@ BACKDATED_WRITES = {
 @pytest.mark.parametrize("has_stat", [True, False])
 def test_a_written_file_is_found_whatever_its_date(engine, container, has_stat, monkeypatch):
     monkeypatch.setattr(container_check, "MAX_PATHS", 20)
-    run(container, "mkdir /home/tree && touch /mnt/file /home/tree/file")
+    run(container, "touch /mnt/file")
     if not has_stat:
         run(container, "rm /usr/bin/stat")
     ready_at = ready()

@@ -99,7 +99,7 @@ class ContainerData:
         keep = "Copy the data to a named volume, and mount that with a placement constraint"
         if refusal.volumes:
             return (
-                f"{effect}: {removal} would delete its anonymous volume at "
+                f"{effect}: {removal} would delete its anonymous or in-memory volume at "
                 f"{', '.join(refusal.volumes)}. {keep}. Or add the label "
                 f"{DISPOSABLE}={','.join(refusal.volumes)}"
             )

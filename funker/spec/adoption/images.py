@@ -24,6 +24,8 @@ TRANSIENT_PATHS = (
     # The engine provides these, and doesn't list them as mounts.
     *("/dev", "/proc", "/sys", "/etc/hosts", "/etc/hostname", "/etc/resolv.conf"),
 )
+#: A volume with such an option `type` is emptied when its last container stops.
+MEMORY_FILE_SYSTEMS = ("tmpfs", "ramfs")
 #: With these names, the image's owner says what it is.
 _GENERIC_IMAGES = ("server", "core", "app")
 #: Matches the mounts of a database that hold something other than its data.

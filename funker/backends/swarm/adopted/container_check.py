@@ -16,6 +16,7 @@ import posixpath
 import re
 import struct
 import sys
+import tarfile
 import time
 from collections.abc import Iterator, Sequence
 from datetime import datetime
@@ -25,9 +26,11 @@ from typing import Any, NamedTuple
 import docker
 import docker.errors
 import requests
+import urllib3
 
 from funker.backends.swarm.adopted import container_data
 from funker.backends.swarm.adopted.container_data import Change, ContainerDetails, FileStatus
+from funker.spec.adoption.images import MEMORY_FILE_SYSTEMS
 
 #: The time limit for one container. A changed path may take a request to the engine.
 TIMEOUT_S = 30.0
@@ -56,6 +59,9 @@ done
 """
 
 
+_STREAM_ERRORS = (tarfile.TarError, urllib3.exceptions.HTTPError)
+
+
 class Check(NamedTuple):
     container_id: str
     #: The Unix time after which written files count as data.
@@ -81,12 +87,20 @@ def run(api: Any, check: Check, *, timeout_s: float = TIMEOUT_S) -> Findings:
     volumes: list[str] = []
     try:
         details = container.details()
-        volumes = container_data.anonymous_volumes(details, check.disposable_paths)
+        volumes = container_data.lost_volumes(
+            details, check.disposable_paths, container.has_files_in_memory
+        )
         files = _written_files(container, details, check)
         has_store = container_data.memory_store_of(details)
         directories = _save_directories(container) if has_store else []
         container.details()  # all paths are missing if the container was removed meanwhile
-    except (_Incomplete, docker.errors.DockerException, OSError, ValueError) as error:
+    except (
+        _Incomplete,
+        docker.errors.DockerException,
+        OSError,
+        ValueError,
+        *_STREAM_ERRORS,
+    ) as error:
         reason = getattr(error, "explanation", None) or str(error) or type(error).__name__
         return Findings(_abbreviated(volumes), error=reason[:MAX_ERROR_CHARS])
     memory_store = container_data.unsaved_memory_store(details, check.disposable_paths, directories)
@@ -115,15 +129,13 @@ def _written_files(container: _Container, details: ContainerDetails, check: Chec
         changed_at = next(change_times)
         if changed_at is not None and changed_at <= check.ready_at:
             continue
-        if any(change.path in container_data.parents(path) for path in files):
-            continue
         status = status_of(change.path)
         if changed_at is None:
             parent = posixpath.dirname(change.path)
             # The check's own requests change the time of the root directory.
             directory = status if parent == "/" else status_of(parent)
             changed_at = container_data.estimated_change_time(status, directory, created_at)
-        if container_data.is_data(change, status, check.ready_at, changed_at):
+        if container_data.is_data(status, check.ready_at, changed_at):
             files.append(change.path)
     return files
 
@@ -188,6 +200,15 @@ class _Container:
             return None
         status = json.loads(base64.b64decode(response.headers["X-Docker-Container-Path-Stat"]))
         return FileStatus(status["mode"], datetime.fromisoformat(status["mtime"]).timestamp())
+
+    def has_files_in_memory(self, volume: str, path: str) -> bool:
+        """Whether the volume at this path is kept in memory, and has a regular file."""
+        options = self._request("GET", f"volumes/{volume}").json().get("Options") or {}
+        if options.get("type") not in MEMORY_FILE_SYSTEMS:
+            return False
+        archive = self._request("GET", f"{self._path}/archive", params={"path": path}, stream=True)
+        with archive, tarfile.open(fileobj=archive.raw, mode="r|*") as members:
+            return any(member.isfile() for member in members)
 
     def output_of(self, *command: str, user: str = "") -> str:
         """Return the stdout of a program in the container, whatever its exit status.

@@ -5,7 +5,7 @@ from __future__ import annotations
 import posixpath
 import re
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
@@ -60,8 +60,14 @@ class IgnoredPaths:
         )
 
 
-def anonymous_volumes(container: ContainerDetails, disposable_paths: Iterable[str]) -> list[str]:
-    """Return the paths of the writable volumes that the container's successor wouldn't get.
+def lost_volumes(
+    container: ContainerDetails,
+    disposable_paths: Iterable[str],
+    has_files_in_memory: Callable[[str, str], bool],
+) -> list[str]:
+    """Return the paths of the writable volumes whose files the container's successor wouldn't get.
+
+    These are the anonymous ones, and those for whose name and path `has_files_in_memory` is true.
 
     A volume is anonymous unless the container has asked for it by name. The name itself proves
     nothing: an owner may mount a formerly anonymous volume by its 64 hexadecimal digits.
@@ -70,12 +76,13 @@ def anonymous_volumes(container: ContainerDetails, disposable_paths: Iterable[st
     requested_names = {mount.get("Source") for mount in host.get("Mounts") or []}
     requested_names |= {bind.partition(":")[0] for bind in host.get("Binds") or []}
     ignored = IgnoredPaths.including(disposable_paths)
-    paths = (
-        _normalized(mount["Destination"])
+    return sorted(
+        path
         for mount in container["Mounts"] or []
-        if mount["Type"] == "volume" and mount["RW"] and mount["Name"] not in requested_names
+        if mount["Type"] == "volume" and mount["RW"]
+        if (path := _normalized(mount["Destination"])) not in ignored
+        if mount["Name"] not in requested_names or has_files_in_memory(mount["Name"], path)
     )
-    return sorted(path for path in paths if path not in ignored)
 
 
 def memory_store_of(container: ContainerDetails) -> str:
@@ -138,9 +145,8 @@ def ignored_files(container: ContainerDetails, disposable_paths: Iterable[str]) 
 def possible_data(changes: Sequence[Change], ignored: IgnoredPaths) -> list[Change]:
     """Return the changes that `is_data` has to judge, in the order in which to check them.
 
-    A directory's time changes with its entries, so one with only ignored entries is left out.
-    Files precede directories, which tell the owner less. Short paths come first, because the large
-    trees that a start installs are deep.
+    A directory counts only through its entries. Short paths come first, because the large trees
+    that a start installs are deep.
     """
     directories = {parent for change in changes for parent in parents(change.path)}
     leaves = [
@@ -148,14 +154,10 @@ def possible_data(changes: Sequence[Change], ignored: IgnoredPaths) -> list[Chan
         for change in changes
         if change.kind != DELETED and change.path not in directories and change.path not in ignored
     ]
-    relevant = {parent for leaf in leaves for parent in parents(leaf.path)}
-    added = [change for change in changes if change.kind == ADDED and change.path in relevant]
-    return [*sorted(leaves, key=_depth), *sorted(added, key=_depth, reverse=True)]
+    return sorted(leaves, key=lambda change: (change.path.count("/"), change.path))
 
 
-def is_data(
-    change: Change, status: FileStatus | None, ready_at: float, changed_at: float | None
-) -> bool:
+def is_data(status: FileStatus | None, ready_at: float, changed_at: float | None) -> bool:
     """Whether a path was written after the container became ready.
 
     `status` is None if the engine can't find the path. That counts: either it has just been
@@ -166,9 +168,7 @@ def is_data(
     """
     if status is None:
         return True
-    if status.mode & (DEVICE | NAMED_PIPE | SOCKET):
-        return False
-    if status.mode & DIRECTORY and change.kind != ADDED:
+    if status.mode & (DIRECTORY | DEVICE | NAMED_PIPE | SOCKET):
         return False
     return changed_at is None or changed_at > ready_at
 
@@ -197,10 +197,6 @@ def parents(path: str) -> Iterator[str]:
     while path != "/":
         path = path.rpartition("/")[0] or "/"
         yield path
-
-
-def _depth(change: Change) -> tuple[int, str]:
-    return change.path.count("/"), change.path
 
 
 def _normalized(path: str) -> str:

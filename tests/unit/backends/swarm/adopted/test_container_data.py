@@ -14,11 +14,11 @@ from funker.backends.swarm.adopted.container_data import (
     SOCKET,
     Change,
     FileStatus,
-    anonymous_volumes,
     busiest_directory,
     estimated_change_time,
     ignored_files,
     is_data,
+    lost_volumes,
     possible_data,
     unsaved_memory_store,
 )
@@ -66,7 +66,7 @@ def container(*mounts, **host):
     ],
 )
 def test_a_writable_volume_counts_unless_the_container_asked_for_it_by_name(details, paths):
-    assert anonymous_volumes(details, ()) == paths
+    assert lost_volumes(details, (), lambda *_: False) == paths
 
 
 @pytest.mark.parametrize(
@@ -84,7 +84,7 @@ def test_a_writable_volume_counts_unless_the_container_asked_for_it_by_name(deta
 )
 def test_a_disposable_path_covers_whole_components(disposable, counts):
     details = container(volume(HEX, "/srv/data"))
-    assert bool(anonymous_volumes(details, [disposable])) == counts
+    assert bool(lost_volumes(details, [disposable], lambda *_: False)) == counts
     assert ("/srv/data" not in ignored_files(container(), [disposable])) == counts
 
 
@@ -93,17 +93,17 @@ def test_a_disposable_path_covers_whole_components(disposable, counts):
     [
         ("C/app A/app/db.sqlite", "/app/db.sqlite"),
         ("C/app C/app/db.sqlite", "/app/db.sqlite"),
-        ("A/a A/a/b A/a/b/file A/z", "/z /a/b/file /a/b /a"),
+        ("A/a A/a/b A/a/b/file A/z", "/z /a/b/file"),
         ("C/app D/app/installer", ""),
         ("C/tmp A/tmp/file A/tmpfile", "/tmpfile"),
         ("C/app A/app/__pycache__ A/app/__pycache__/app.pyc", ""),
         ("A/var/lib/nginx/body A/var/lib/nginx/html/upload", "/var/lib/nginx/html/upload"),
         ("A/srv A/srv/named A/srv/memory C/etc C/etc/hosts", ""),
         ("A/home A/home/disposable A/home/disposable/file", ""),
-        ("A/home A/home/disposable A/home/file", "/home/file /home"),
+        ("A/home A/home/disposable A/home/file", "/home/file"),
     ],
 )
-def test_only_paths_that_may_be_data_are_checked_and_files_first(changes, checked):
+def test_only_paths_that_may_be_data_are_checked(changes, checked):
     details = container(volume("named", "/srv/named"), Tmpfs={"/srv/memory": ""})
     ignored = ignored_files(details, ["/home/disposable"])
     listed = [Change(change[1:], KINDS[change[0]]) for change in changes.split()]
@@ -122,24 +122,22 @@ def test_a_read_only_container_has_no_files_to_check():
 
 
 @pytest.mark.parametrize(
-    ("kind", "status", "counts"),
+    ("status", "counts"),
     [
-        (ADDED, FileStatus(0o644, 100.001), True),
-        (MODIFIED, FileStatus(0o644, 101), True),
-        (ADDED, FileStatus(0o644, 99), False),
-        (ADDED, FileStatus(DIRECTORY, 101), True),
-        (ADDED, FileStatus(DIRECTORY, 99), False),
-        (MODIFIED, FileStatus(DIRECTORY, 101), False),
-        (ADDED, FileStatus(SOCKET, 101), False),
-        (ADDED, FileStatus(NAMED_PIPE, 101), False),
-        (ADDED, FileStatus(DEVICE, 101), False),
-        (MODIFIED, FileStatus(0o644, 89), True),
-        (ADDED, None, True),
+        (FileStatus(0o644, 100.001), True),
+        (FileStatus(0o644, 101), True),
+        (FileStatus(0o644, 99), False),
+        (FileStatus(DIRECTORY, 101), False),
+        (FileStatus(SOCKET, 101), False),
+        (FileStatus(NAMED_PIPE, 101), False),
+        (FileStatus(DEVICE, 101), False),
+        (FileStatus(0o644, 89), True),
+        (None, True),
     ],
 )
-def test_files_and_added_directories_count_unless_they_predate_readiness(kind, status, counts):
+def test_only_files_count_and_not_if_they_predate_readiness(status, counts):
     changed_at = estimated_change_time(status, FileStatus(DIRECTORY, 99), created_at=90)
-    assert is_data(Change("/path", kind), status, ready_at=100, changed_at=changed_at) == counts
+    assert is_data(status, ready_at=100, changed_at=changed_at) == counts
 
 
 @pytest.mark.parametrize(
