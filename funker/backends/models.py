@@ -97,7 +97,7 @@ class Inspection:
     """The result of an `InspectionRequest`. The lists have only the first few paths."""
 
     request: InspectionRequest
-    #: The paths of anonymous volumes.
+    #: The paths of anonymous volumes, and of those that have files in memory.
     volumes: tuple[str, ...] = ()
     #: The files outside of volumes that were written after `InspectedContainer.ready_at`.
     files: tuple[str, ...] = ()
@@ -125,11 +125,15 @@ class AdoptedVersion:
 
     #: How long a task has to run to count as working, from `update_config.monitor`.
     monitor_s: float = 5.0
-    #: Whether its `failure_action` is `rollback`.
+    #: Whether its `failure_action` is `rollback`, and it hasn't come from a rollback itself.
     rolls_back: bool = False
+    #: The Unix time of its owner's last write.
+    written_at: float = 0.0
     #: The hash of the template to which a rollback would return. Empty if there is none.
     previous_template: str = ""
     crash: Crash | None = None
+    #: The latest Unix time since which two tasks of one slot have ended by themselves.
+    restarting_since: float = -math.inf
     #: Whether one of its tasks has exited with status 0.
     has_completed: bool = False
 
@@ -182,12 +186,16 @@ class AdoptedService:
     may_have_docker_check: bool = False
     #: The request that equals that check. None if only Docker can perform it.
     docker_request: HealthCheck | None = None
-    #: Whether an unfinished update forbids changing its replica count.
-    is_locked: bool = False
+    #: The count that it would have without Funker. None if that is unknown.
+    owner_replicas: int | None = None
+    #: Why its owner's last write couldn't be stored, or a rollback be finished.
+    owner_error: str = ""
+    #: Whether its update is paused. Any write would resume that.
+    is_paused: bool = False
     #: Whether it has no replicas, or had none before its last change.
     has_slept: bool = False
-    #: Whether Funker has put it to sleep, and its labels no longer allow that.
-    must_wake: bool = False
+    #: The count to write, because Funker no longer scales it. None if it has that.
+    count_to_restore: int | None = None
     #: Whether Traefik is to drop Funker's copy of its routes, because it is no longer adopted.
     is_withdrawn: bool = False
 
@@ -362,6 +370,8 @@ class ReplicaReading(NamedTuple):
     sample: Sample | None
     #: Why its node has given no sample, with the remedy.
     problem: str = ""
+    #: The same for a replica's restarts, but not for another version. Empty means the task's ID.
+    slot: str = ""
 
 
 class Measurement(NamedTuple):

@@ -118,6 +118,7 @@ AREAS: dict[str, list[Group]] = {
             "funker/router/core/adopted", "stand_ins providers verdicts", "unit/router/core/adopted"
         ),
         Group("funker/gateway/adopted", "directory clearance", ""),
+        Group("funker/backends/swarm/services", "ownership", "simulation/test_owners.py"),
     ],
     "replay": [
         Group("funker/jobs/queue", "steps journal children/child_waits", _STEPS),

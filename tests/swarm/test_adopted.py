@@ -320,6 +320,21 @@ def test_a_login_that_is_added_without_the_reconciler_applies(swarm):
         assert anonymous_status(web) == 401
 
 
+def test_an_owner_s_commands_during_an_outage_of_the_reconciler_work_on_its_return(swarm):
+    cases = [("rollback", "asleep"), ("removing the label", "asleep"), ("stack deploy", "idle")]
+    with contextlib.ExitStack() as stack, ThreadPoolExecutor() as threads:
+        apps = [*threads.map(stack.enter_context, [owned_app(swarm, state) for _, state in cases])]
+        with swarm.without("funker_reconciler"):
+            for (command, _), (web, labels, _) in zip(cases, apps, strict=True):
+                OWNER_S_COMMANDS[command][0](web, labels)
+        checks = [
+            threads.submit(check_outcome, web, load, *case)
+            for case, (web, _, load) in zip(cases, apps, strict=True)
+        ]
+        for check in checks:
+            check.result()
+
+
 def test_a_hold_survives_a_restart_of_the_reconciler(swarm):
     with web_app(swarm, "held", SLEEPS) as web:
         web.wait_until_asleep()
@@ -786,6 +801,96 @@ def test_an_unchanged_deploy_leaves_a_busy_service_at_its_count(swarm):
         # Without the load, only the restored count explains three replicas.
         redeploy(web, labels)
         web.wait_for_tasks(3)
+
+
+#: The owner's commands, with the version and the count that each gives a service without Funker.
+OWNER_S_COMMANDS = {
+    "stack deploy": (lambda web, labels: deploy_version(web, labels, "3", 1), "3", 1),
+    "service update": (lambda web, _: web.update("--env-add=VERSION=3"), "3", 2),
+    "crashing update": (lambda web, _: web.update("--args=false"), "2", 2),
+    "rollback": (lambda web, _: web.swarm.docker("service", "rollback", "-d", web.name), "1", 1),
+    "funker rollback": (lambda web, _: web.swarm.funker.ok("rollback", web.name), "1", 1),
+    "scale": (lambda web, _: web.swarm.docker("service", "scale", "-d", f"{web.name}=0"), "2", 0),
+    "removing the label": (lambda web, _: web.update("--label-rm=funker.enable"), "2", 2),
+}
+LOADED_REPLICAS = 3
+
+
+def deploy_version(web, labels, version, replicas):
+    update_config = {"failure_action": "rollback", "parallelism": 0}
+    deploy = {"replicas": replicas, "update_config": update_config}
+    redeploy(web, labels, deploy=deploy, environment={"VERSION": version})
+
+
+def version_of(web):
+    container = web.spec["TaskTemplate"]["ContainerSpec"]
+    variables = dict(each.split("=", 1) for each in container["Env"])
+    return variables["VERSION"] if container["Args"][0] == "python3" else "crashing"
+
+
+@contextlib.contextmanager
+def owned_app(swarm, state):
+    """Yield a service whose owner has replaced one replica of version 1 with two of version 2."""
+    labels = SLEEPS
+    if state != "asleep":
+        labels = ADOPTED | {"funker.scale.max": str(LOADED_REPLICAS), "funker.slots": "1"}
+    with (
+        web_app(swarm, "owned", labels, environment={"VERSION": "1"}) as web,
+        contextlib.ExitStack() as load,
+    ):
+        web.wait_until_proxied()
+        deploy_version(web, labels, "2", 2)
+        until(lambda: web.wait_until_served()["version"] == "2", "version 2")
+        if state == "loaded":
+            load.enter_context(web.load(1, 1, 1, may_fail=True))
+        web.wait_for_tasks({"asleep": 0, "idle": 2, "loaded": LOADED_REPLICAS}[state])
+        yield web, labels, load
+
+
+def check_outcome(web, load, command, state):
+    _, version, replicas = OWNER_S_COMMANDS[command]
+    until(lambda: version_of(web) == version, f"version {version} of {web.name}")
+    if command != "removing the label":
+        loaded = LOADED_REPLICAS if replicas else 0
+        web.wait_for_tasks({"asleep": 0, "idle": replicas, "loaded": loaded}[state])
+        load.close()
+        web.update("--label-rm=funker.enable")
+    web.wait_for_tasks(replicas)
+    assert_stays_true(lambda: web.replicas == replicas, "it has its owner's count", seconds=3)
+    assert version_of(web) == version
+    assert not replicas or web.wait_until_served()["version"] == version
+
+
+@pytest.mark.parametrize(
+    ("command", "state"),
+    [
+        ("stack deploy", "loaded"),
+        ("service update", "loaded"),
+        ("crashing update", "asleep"),
+        ("rollback", "loaded"),
+        ("funker rollback", "asleep"),
+        ("scale", "idle"),
+        ("removing the label", "loaded"),
+    ],
+)
+@concurrent
+def test_an_owner_s_command_works_as_without_funker(swarm, command, state):
+    with owned_app(swarm, state) as (web, labels, load):
+        OWNER_S_COMMANDS[command][0](web, labels)
+        check_outcome(web, load, command, state)
+
+
+@concurrent
+def test_funker_scale_0_stops_a_service_that_a_request_would_wake(swarm):
+    with web_app(swarm, "held", SLEEPS) as web:
+        web.wait_until_proxied()
+        swarm.funker.ok("scale", f"{web.name}=0")
+        assert not web.tasks
+        with web.staying_asleep():
+            web.wait_for_ls_message("Stopped")
+            assert web.request(timeout=5).status != 200
+        swarm.funker.ok("scale", f"{web.name}=auto")
+        web.wait_until_served()
 
 
 @pytest.mark.parametrize("label", ["funker.enable", "funker.scale.min"])

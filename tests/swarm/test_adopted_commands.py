@@ -51,7 +51,10 @@ services:
     <<: *service
     entrypoint: [sh, -c, "echo db is ready; exec sleep infinity"]
     tty: true
-    deploy: {endpoint_mode: dnsrr, replicas: 0, labels: {funker.enable: "true"}}
+    deploy:
+      endpoint_mode: dnsrr
+      replicas: 0
+      labels: {funker.enable: "true", funker.scale.min: 0}
   broken:
     <<: *service
     entrypoint: [/missing]
@@ -300,13 +303,14 @@ def test_down_wakes_dependencies_first_with_or_without_the_reconciler(
     wiki, db = stack / "wiki", stack / "db"
     funker.ok("up")
     assert stack.network in gateway_networks(engine)
+    funker.ok("scale", f"{db}=1", f"{wiki}=1")  # their file has 0, which would stay
     until(lambda: replicas(engine, wiki) == replicas(engine, db) == 0, within=90)
     before = engine.api.inspect_service(wiki)["Spec"]
     assert f"requests for {wiki} fail" in funker("down").stderr
     if not has_reconciler:
         engine.services.get("funker_reconciler").scale(0)
     down = funker.ok("down", "-y").stdout
-    assert f"woke {db}, {wiki}\n" in down
+    assert f"restored the replica counts {db}=1, {wiki}=1\n" in down
     assert f"the proxy still sends requests for {wiki} to funker_gateway:8082" in down
     after = engine.api.inspect_service(wiki)
     assert after["Spec"] == {**before, "Mode": {"Replicated": {"Replicas": 1}}}

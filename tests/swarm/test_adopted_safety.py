@@ -544,7 +544,7 @@ def test_an_image_s_volume_on_a_worker_keeps_a_service_awake_until_it_is_disposa
     dockerfile = f"FROM {os.environ['FUNKER_BASE']}\nVOLUME /data\n"
     swarm.nodes[1].images.build(fileobj=io.BytesIO(dockerfile.encode()), tag=image, rm=True)
     with deployed_site(swarm, "calendar", image=image, deploy=on_node(2)) as web:
-        web.wait_for_ls_message("sleep would delete its anonymous volume at /data")
+        web.wait_for_ls_message("sleep would delete its anonymous or in-memory volume at /data")
         check_stays_awake(web)
         web.update("--label-add=funker.disposable=/data")
         web.wait_until_asleep()
@@ -650,7 +650,7 @@ def test_a_broken_deploy_during_sleep_is_rolled_back_if_the_service_asks_for_tha
 
 
 @concurrent
-def test_a_broken_deploy_during_sleep_gets_no_write_so_that_docker_s_rollback_works(swarm):
+def test_a_broken_deploy_during_sleep_gets_no_write_and_docker_s_rollback_works(swarm):
     with deployed_site(swarm, "shop") as web:
         web.wait_until_asleep()
         redeploy(web, **broken())

@@ -23,7 +23,7 @@ pending_deploys  `PendingDeployStore`, for `deploy.pending_deploys`
 replicas         `ReplicaManager`, for `funker scale` and `funker restart`, and automatic restarts
 rollouts         `RolloutRecords`, for the steps of rollouts, and commands that follow them
 secrets          `SecretStore`, for `funker secret`
-services         `ServiceManager`, for `funker adopt` and `funker up --traefik`
+services         `ServiceManager`, for adopted services and `funker up --traefik`
 versions         `VersionManager`, for `funker versions`, and rollbacks
 volumes          `VolumeManager`, for `funker volume`; `VolumeClaims`, for `deploy.volume_owners`
 """

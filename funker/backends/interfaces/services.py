@@ -1,4 +1,4 @@
-"""The backend interface for `funker adopt` and `funker up --traefik`."""
+"""The backend interface for adopted services and `funker up --traefik`."""
 
 from __future__ import annotations
 
@@ -22,6 +22,12 @@ class ServiceManager(Protocol):
 
     def describe_services(self) -> list[ServiceDescription]:
         """Describe all services of a swarm, adopted or not. Others raise `Unsupported`."""
+
+    def scale_adopted(self, name: str, replicas: int | None) -> None:
+        """Set the owner's count. At 0, nothing wakes the service, until another count or None."""
+
+    def roll_back_adopted(self, name: str) -> bool:
+        """Undo the owner's last change. Return whether that was more than a count."""
 
     def read_text(self, service: str, path: str) -> str | None:
         """Return the text of a file, or of all files below a directory, in a service's container.

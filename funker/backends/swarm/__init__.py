@@ -18,7 +18,6 @@ old_runtimes        the check of functions' runtimes before `funker up`
 node_status         the reports of `funker nodes`
 node_loss           predicts what the loss of a node takes down
 stranded_tasks      replaces tasks that stay pending although their node has returned
-lowered_counts      restores an adopted service's replica count after such a repair
 exec_command        `funker exec`
 mtu                 tests whether large packets pass between nodes
 relay               tunnels calls from the CLI into the overlay network

@@ -11,13 +11,12 @@ import time
 from collections.abc import Callable, Collection, Sequence
 from typing import NamedTuple
 
-from funker.backends.swarm import lowered_counts
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Node, Service, ServiceSpec, Task
 from funker.backends.swarm.services.components import component_of, is_adopted_service
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.placement import eligible_nodes
-from funker.backends.swarm.services.service_reader import is_locked, is_updating
+from funker.backends.swarm.services.service_reader import desired_replicas, is_locked, is_updating
 from funker.backends.swarm.services.tasks import error_of, is_running, is_wanted, state_of
 
 log = logging.getLogger(__name__)
@@ -63,14 +62,6 @@ class StrandedTasks:
         #: By service ID, on the monotonic clock.
         self._since: dict[str, float] = {}
         self._undos: dict[str, _Undo] = {}
-        #: True at first, because the previous reconciler may have died during a repair.
-        self._may_have_lowered = True
-
-    def restore_counts(self) -> None:
-        """Finish the repairs of adopted services that an error or a crash has interrupted."""
-        if self._may_have_lowered:
-            lowered_counts.restore_all(self._engine)
-            self._may_have_lowered = False
 
     def replace(
         self, services: Collection[Service], tasks: Sequence[Task], nodes: Sequence[Node]
@@ -101,14 +92,23 @@ class StrandedTasks:
         assigned = sum(is_wanted(task) and bool(task.get("NodeID")) for task in tasks)
         if is_adopted:
             # Only its count may change. The swarm first removes the tasks without a node.
-            self._may_have_lowered = True
-            lowered_counts.lower(self._engine, service, assigned)
-            self.restore_counts()
+            _lower_for_a_moment(Services(self._engine), service, assigned)
         elif assigned:
             return _repeat_constraint(self._engine, service, _running(tasks))
         else:
             Services(self._engine).change_spec(service, _forced)
         return None
+
+
+def _lower_for_a_moment(services: Services, service: Service, replicas: int) -> None:
+    """After an interruption, the reconciler restores the count like any other of Funker's."""
+    original = desired_replicas(service["Spec"]) or 0
+    if services.set_replicas_if(
+        service, min(replicas, original), lambda latest: latest["Spec"] == service["Spec"]
+    ):
+        services.set_replicas_if(
+            service, original, lambda latest: desired_replicas(latest["Spec"]) == replicas
+        )
 
 
 def _forced(spec: ServiceSpec) -> ServiceSpec:

@@ -119,6 +119,8 @@ def rollback(
     has a canary, only the canary is removed. A function that the deploy created is stopped. A
     rollback never widens access, and never changes a secret's value. Deploying a whole project
     doesn't bring back code that was rolled back.
+
+    For an adopted service, this undoes your last change, like `docker service rollback`.
     """
     session: Session = ctx.obj
     # FUNKER_FILE alone doesn't change what a name means, because the project may not have it.
@@ -257,10 +259,19 @@ class _Rollback(NamedTuple):
                 display.enter_context(output.progress())
 
     def roll_back_function(self, name: str, number: int | None) -> None:
+        from funker.backends.adopted_names import find_any
         from funker.deploy import app_rollback, rollback
 
-        function = self.backend.find(name)
+        function = find_any(self.backend, name) if number is None else self.backend.find(name)
         name = function.name
+        if function.adopted:
+            is_version = self.backend.roll_back_adopted(name)
+            output.data(f"{name}\n")
+            if is_version:
+                output.note(f"{name} returns to its previous version: see `docker service ps`")
+            else:
+                output.warn(f"{name} keeps its version, which your last change had left as it was")
+            return
         history = self.backend.versions(name)
         functions = self.backend.functions()
         self._hide_values_of(history)

@@ -268,7 +268,7 @@ def down(
 ) -> None:
     """Stop the controller. Functions stay deployed, and serve again after `funker up`.
 
-    Adopted services are woken first, and keep running.
+    Adopted services first get your replica count back, and keep running.
     """
     output_format = options.resolve_format(format, json, default=Format.TABLE)
     backend = backend_of(ctx)

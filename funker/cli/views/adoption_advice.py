@@ -89,7 +89,7 @@ class AdviceView:
             "obstacles": findings(service.obstacles),
             "cautions": findings(service.cautions),
             "on_several_nodes": findings(service.on_several_nodes),
-            "replicas": item.replicas,
+            "replicas": item.description.replicas,
             "memory_limit": item.memory_limit or None,
             "memory_reservation": item.memory_reservation or None,
         }
@@ -244,7 +244,7 @@ def _verdict(service: ServiceAdvice) -> str:
 
 def _memory(service: ServiceAdvice) -> int:
     item = service.item
-    return (item.memory_limit or item.memory_reservation) * item.replicas
+    return (item.memory_limit or item.memory_reservation) * item.description.replicas
 
 
 def _details(service: ServiceAdvice) -> list[str]:

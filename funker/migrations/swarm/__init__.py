@@ -5,4 +5,5 @@ controller  the first release's keys and registry
 functions   the labels of functions and secrets, and stored versions
 volumes     the homes of volumes
 components  the homes of the controller's own volumes
+adopted     the replica counts of adopted services
 """

@@ -10,7 +10,7 @@ from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.services.components import services_by_component
 from funker.backends.swarm.services.function_services import Services
 from funker.migrations.migration import Action, Migration, Step
-from funker.migrations.swarm import components, controller, functions, volumes
+from funker.migrations.swarm import adopted, components, controller, functions, volumes
 
 STEPS = (
     Step(format=3, prepare=controller.label_keys),
@@ -20,6 +20,8 @@ STEPS = (
     Step(format=3, prepare=volumes.record_formerly_shared),
     Step(format=3, finish=volumes.replace_constraints),
     Step(format=3, finish=volumes.remove_old_labels),
+    Step(format=3, prepare=adopted.restore_lowered_counts),
+    Step(format=3, prepare=adopted.record_unknown_counts),
     # Twice, because the old controller may deploy until it is replaced.
     Step(format=3, prepare=functions.complete_labels, finish=functions.complete_labels),
     Step(format=3, finish=functions.complete_canaries),

@@ -1,8 +1,8 @@
 """Decides when a service's new version has served, or is rolled back. Pure.
 
-Swarm watches an update only if it replaces tasks, so it never does for a sleeping service. And each
-write of a replica count replaces the spec to which a rollback returns. So a new version is
-*unproven* until one of its tasks works, and meanwhile has at least one replica and keeps its count.
+Swarm watches an update only if it replaces tasks, so it never does for a sleeping service, and it
+forgets the tasks that it has replaced before a write of the replica count. So a new version is
+*unproven* until one of its tasks works. Until then, it has a replica, and Funker watches it.
 """
 
 from __future__ import annotations
@@ -14,6 +14,8 @@ from funker.spec.adoption.record import AdoptionRecord
 
 #: A companion without a health check may refuse connections for this long after it runs.
 COMPANION_START_S = 10.0
+#: Without a probe, a task counts as healthy after this long, because it may fail at once.
+MIN_UPTIME_S = 1.0
 
 
 def with_known_version(function: DeployedFunction, service: AdoptedService) -> AdoptionRecord:
@@ -48,6 +50,16 @@ def has_served(
     return any(task.is_current and unix >= task.state_since + version.monitor_s for task in ready)
 
 
+def has_healthy_task(
+    function: DeployedFunction, service: AdoptedService, ready: Sequence[AdoptedTask], unix: float
+) -> bool:
+    """Whether a task of the current version works now. `ready` are the tasks that seem to."""
+    # The tasks that an update has yet to replace may look current.
+    since = service.version.written_at if function.updating else 0.0
+    min_age_s = 0.0 if service.settings.web else MIN_UPTIME_S
+    return any(task.is_current and since <= task.state_since <= unix - min_age_s for task in ready)
+
+
 def rollback_reason(
     function: DeployedFunction,
     service: AdoptedService,
@@ -56,10 +68,10 @@ def rollback_reason(
 ) -> str:
     """Return why to do the rollback that Swarm would have done for an awake service, or ""."""
     version = service.version
-    can_restore = version.rolls_back and version.previous_template == record.served_template != ""
-    if not (can_restore and version.crash and function.wanted) or service.is_locked:
+    is_update = record.served_template and version.previous_template not in ("", function.template)
+    if not (is_update and version.rolls_back and version.crash and function.wanted):
         return ""
-    if service.has_finished:
+    if function.updating or service.is_paused or service.has_finished:
         return ""
     # A deploy starts sleeping companions at the same time. A crash for lack of them proves nothing.
     for companion in companions:

@@ -10,7 +10,7 @@ A service sleeps only if Funker has seen that it can. Floors keep it from scalin
 
 A new replica count is held back while
 
-- an update is unfinished or its version unproven, because a write would break its rollback,
+- an update is paused, or no task of a new version is healthy yet,
 - a service could wake on a node without its data. This outranks every reason to wake,
 - a waking service's companions aren't running, or its last task still has its data,
 - a service that falls asleep has a record that isn't stored,
@@ -63,6 +63,8 @@ GATEWAY_TIMEOUT_S = 12.0
 ACTION_RETRY_DELAY_S = 2.0
 #: Unreachable tasks are replaced this often in a row. After that, the cause isn't in the task.
 MAX_REPLACEMENTS = 3
+#: Two restarts of one replica within this many seconds are reported.
+RESTARTS_REPORTED_S = 900.0
 #: Above any valid maximum. Keeps a huge value of a query from overflowing.
 _MAX_REPLICAS = 100_000
 
@@ -80,6 +82,8 @@ class _State:
     #: When a wake-up was first held back. It goes on even if the request gives up meanwhile.
     waking_since: float | None = None
     drain: Drain | None = None
+    #: Whether a scale-up waits for an update.
+    is_growth_held: bool = False
     #: How often unreachable tasks were replaced since one was ready.
     replacements: int = 0
     #: When its last request came.
@@ -107,7 +111,7 @@ class _State:
 
     @property
     def is_woken_by_funker(self) -> bool:
-        return self.is_scaled or self.service.must_wake
+        return self.is_scaled or bool(self.service.count_to_restore)
 
     @property
     def ready_tasks(self) -> list[AdoptedTask]:
@@ -126,12 +130,6 @@ class _State:
     @property
     def is_unproven(self) -> bool:
         return self.is_scaled and new_version.is_unproven(self.function, self.record)
-
-    @property
-    def is_locked(self) -> bool:
-        """Whether a write would keep a rollback from restoring the version that has served."""
-        has_good_version = bool(self.record.served_template and self.function.wanted)
-        return self.service.is_locked or (self.is_unproven and has_good_version)
 
 
 class Supervisor:
@@ -154,7 +152,10 @@ class Supervisor:
 
     @property
     def is_urgent(self) -> bool:
-        return any(state.drain or state.waking_since for state in self._states.values())
+        return any(
+            state.drain or state.waking_since or (state.is_growth_held and state.function.updating)
+            for state in self._states.values()
+        )
 
     def observe(self, functions: Mapping[str, DeployedFunction]) -> None:
         states = {}
@@ -326,6 +327,10 @@ class Supervisor:
             yield f"it waits for {missing}, which isn't running"
         if state.status.unready:
             yield f"a task is running, but isn't ready: {state.status.unready}"
+        if error := state.service.owner_error:
+            yield f"its owner's last change or rollback is incomplete: {error}"
+        if self._unix < state.service.version.restarting_since + RESTARTS_REPORTED_S:
+            yield "its replicas keep restarting. See `docker service ps` for the cause"
         if state.action_error and now < state.retry_at + REPORT_AFTER_S:
             yield f"the engine refuses a request about it: {state.action_error}"
         if state.data.problem:
@@ -343,7 +348,8 @@ class Supervisor:
         metric = policy and settings.metric
         if metric and (problem := self._reading(metric.query, now).problem):
             yield f"its query has no complete value, so it doesn't scale down: {problem}"
-        if policy is not None and policy.min and settings.has_own_signal:
+        is_stopped = policy is None and not state.function.wanted
+        if is_stopped or (policy is not None and policy.min and settings.has_own_signal):
             return
         yield from state.routes.problems(state.service)
 
@@ -380,7 +386,7 @@ class Supervisor:
 
     def _is_awake(self, name: str) -> bool:
         service = self._states[name].service
-        is_waking = service.must_wake or self._autoscaler.wants_replicas(name)
+        is_waking = service.count_to_restore or self._autoscaler.wants_replicas(name)
         return bool(service.tasks or (is_waking and not self.blocker(name)))
 
     def _reading(self, query: str, now: float) -> Reading:
@@ -415,9 +421,11 @@ class Supervisor:
         current = self._autoscaler.desired_replicas(name)
         if current and self._misplaced_tasks(state):
             return [SetReplicas(name, 0, "it has started on a node without its data")]
-        if state.service.must_wake and not current:
-            command = SetReplicas(name, 1, "it may no longer sleep")
-        if state.is_locked or (not current and self.blocker(name)):
+        if (restored := state.service.count_to_restore) is not None:
+            command = SetReplicas(name, restored, "Funker no longer scales it")
+        state.is_growth_held = False
+        if self._is_locked(state) or (not current and self.blocker(name)):
+            state.is_growth_held = bool(command and 0 < current < command.replicas)
             command = None
             state.waking_since = None
         replacement = self._replacement(state, current)
@@ -441,9 +449,22 @@ class Supervisor:
             state.drain.written_at = now
         return [command]
 
+    def _is_locked(self, state: _State) -> bool:
+        """Whether a write would resume a paused update, or spread a version that may not work."""
+        function = state.function
+        is_new = function.updating or (state.is_unproven and state.record.served_template)
+        if not (is_new and function.wanted):
+            return state.service.is_paused
+        is_healthy = new_version.has_healthy_task(
+            function, state.service, state.ready_tasks, self._unix
+        )
+        return state.service.is_paused or not is_healthy
+
     def _may_scale_down(self, state: _State, replicas: int, now: float, *, is_fresh: bool) -> bool:
         """Drain and inspect the tasks that would stop. Return whether both are complete."""
         tasks = tasks_to_stop(state.service.tasks, replicas)
+        if not state.is_scaled:  # the count is the owner's, as with `docker service scale`
+            return self._is_drained(state, tasks, now, is_fresh=is_fresh)
         if not replicas:
             # They stay in service during the inspection, because no other task takes requests.
             return (
@@ -490,7 +511,7 @@ class Supervisor:
             state.routes.lead_to_gateway(service) and not state.routes.has_failed_over
         )
         may_write = (
-            state.is_scaled and not state.is_locked and state.replacements < MAX_REPLACEMENTS
+            state.is_scaled and not self._is_locked(state) and state.replacements < MAX_REPLACEMENTS
         )
         replicas = current - len(unreachable)
         if not (unreachable and gets_no_requests and may_write) or replicas < 0:

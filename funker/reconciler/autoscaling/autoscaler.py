@@ -56,8 +56,6 @@ FORK_CPU_S = 0.002
 REQUESTED_IDLE_S = 3.0
 #: With fewer occupied replicas on average, more slots would save too little to advise them.
 MIN_LOAD_FOR_SLOTS_ADVICE = 4
-#: Seconds for which `funker ls` says that another client has stopped replicas that were needed.
-RESET_HINT_S = 3600.0
 
 
 class Autoscaler:
@@ -175,8 +173,6 @@ class Autoscaler:
     def hint(self, name: str) -> str:
         """Return a performance hint, or "" if a saturation message already gives one."""
         state = self._states[name]
-        if state.status_at < state.reset_at + RESET_HINT_S:
-            return state.reset_hint
         is_limited = state.decision is not None and state.decision.limit
         stats = state.stats()
         return "" if is_limited else churn_hint(stats) or slots_hint(stats)
@@ -245,9 +241,6 @@ class _ScaleState:
     limit_seen_at: dict[str, float] = field(default_factory=dict)
     #: When the replica count was last changed manually.
     manual_change_at: float = float("-inf")
-    #: When another client has last stopped replicas that were needed, and what to do about that.
-    reset_at: float = float("-inf")
-    reset_hint: str = ""
 
     def __post_init__(self) -> None:
         self.accept_count(self.function, self.history.since)
@@ -285,8 +278,6 @@ class _ScaleState:
         if not (was_scaled and self.is_autoscaled):
             self.accept_count(function, now)
             return []
-        self.reset_hint = _reset_hint(function, self.applied_replicas)
-        self.reset_at = now if self.reset_hint else float("-inf")
         if _is_count_deliberate(function, previous):
             self.accept_count(function, now)
             self.history.since = now
@@ -559,30 +550,16 @@ def _cpu_profile(function: DeployedFunction, status: FunctionStatus) -> tuple[fl
     return slot_s, cpu_s / slot_s if slot_s else 0.0
 
 
-def _reset_hint(function: DeployedFunction, replicas: int) -> str:
-    """Return a hint if a stack's service has lost some of the `replicas` that it needs."""
-    policy = function.spec.scale
-    assert policy is not None
-    if (
-        not function.stack
-        or function.was_pinned
-        or not 0 < function.wanted < min(replicas, policy.max)
-    ):
-        return ""
-    return (
-        f"its {replicas} replicas were cut to {function.wanted}, as each `docker stack deploy` "
-        f"does. To avoid that, write `replicas: {policy.max}` in its file: Funker then stops only "
-        "those that it doesn't need"
-    )
-
-
 def _is_count_deliberate(function: DeployedFunction, previous: DeployedFunction) -> bool:
     """Whether to accept a count that the autoscaler hasn't set, rather than to restore its own."""
     assert function.spec.scale is not None
-    # Each `docker stack deploy` writes the file's count, or 1. Funker's own commands pin the
-    # function, though perhaps too briefly to be observed.
-    is_declared = function.stack or function.adopted
-    if is_declared and function.template == previous.template and not function.was_pinned:
+    # Each `docker stack deploy` writes the file's count, or 1.
+    if function.adopted and previous.adopted:
+        is_new = function.adopted.owner_replicas != previous.adopted.owner_replicas
+        is_trial = function.template != previous.template and function.wanted > previous.wanted
+        return is_new or is_trial or not function.wanted
+    # Funker's own commands pin the function, though perhaps too briefly to be observed.
+    if function.stack and function.template == previous.template and not function.was_pinned:
         return False
     # A deploy starts at least one replica to test the handler.
     if function.updating or _deploy_fingerprint(function) != _deploy_fingerprint(previous):

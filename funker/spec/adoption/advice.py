@@ -83,11 +83,11 @@ class Advice:
     @property
     def memory_limits(self) -> int:
         """The sum of the limits of all replicas that can sleep, in bytes."""
-        return sum(item.memory_limit * item.replicas for item in self._sleepers)
+        return sum(item.memory_limit * item.description.replicas for item in self._sleepers)
 
     @property
     def memory_reservations(self) -> int:
-        return sum(item.memory_reservation * item.replicas for item in self._sleepers)
+        return sum(item.memory_reservation * item.description.replicas for item in self._sleepers)
 
     @property
     def _sleepers(self) -> list[InventoryItem]:
@@ -269,11 +269,6 @@ class _Advisor:
         is_companion = is_needed and name not in self._web and not labels.metric
         if not (is_companion or service.labels.get(label.MIN, "").strip()):
             proposal[label.MIN] = "0"
-        replicas = self._items[name].replicas
-        # With a mount, the default maximum would take away replicas that it has now.
-        would_shrink = name in self._web and service.mounts and replicas > 1
-        if proposal and would_shrink and label.MAX not in service.labels:
-            proposal[label.MAX] = str(replicas)
         stated = {use.used for use in self._uses if use.user == name and use.place == label.NEEDS}
         added = sorted({*needs[name]} - stated, key=lambda n: (self._roles[n] not in STORES, n))
         if added:
@@ -302,6 +297,8 @@ class _Advisor:
         # Their fix is `funker.needs`, which doesn't help in a cycle or if the caller never sleeps.
         superseded = {*dependencies.caller_obstacles(name)} if in_use else set()
         obstacles = [finding for finding in adoption.obstacles if finding not in superseded]
+        if not self._services[name].replicas or self._services[name].is_stopped:
+            obstacles.append(Finding("it is stopped", "Give it at least one replica"))
         return [*obstacles, *in_use, *data] or [Finding("its labels keep it awake")]
 
     def _behind_other_proxy(self, name: str) -> Finding | None:

@@ -9,7 +9,12 @@ from collections.abc import Iterator
 from pathlib import PurePosixPath
 
 from funker.spec.adoption.finding import Finding
-from funker.spec.adoption.images import TRANSIENT_PATHS, has_data_mount, may_hold_data
+from funker.spec.adoption.images import (
+    MEMORY_FILE_SYSTEMS,
+    TRANSIENT_PATHS,
+    has_data_mount,
+    may_hold_data,
+)
 from funker.spec.adoption.inventory import InventoryItem
 from funker.spec.adoption.labels import DISPOSABLE, HEALTH_PATH, read_labels
 from funker.spec.adoption.roles import STORES, Role, background_work, is_backend, stores_uploads
@@ -36,6 +41,11 @@ def find_unsaved_data(item: InventoryItem, role: Role) -> Iterator[Finding]:
             yield Finding(
                 f"its anonymous volume at {mount.target} would be empty after each sleep",
                 f"Give the volume a name, or add {DISPOSABLE}={mount.target}",
+            )
+        elif mount.file_system in MEMORY_FILE_SYSTEMS and is_data(mount.target):
+            yield Finding(
+                f"its volume at {mount.target} is in memory, and would be empty after each sleep",
+                f"Use a volume on disk, or add {DISPOSABLE}={mount.target}",
             )
     if unmounted := [*filter(is_data, item.unmounted_volumes)]:
         yield Finding(

@@ -28,7 +28,6 @@ class InventoryItem:
     """A service, with the properties that matter for advice but not for the reconciler."""
 
     description: ServiceDescription
-    replicas: int = 1
     #: In bytes for each replica. 0 if there is none.
     memory_limit: int = 0
     memory_reservation: int = 0

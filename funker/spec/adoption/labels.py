@@ -1,13 +1,14 @@
 """Parses the labels of an adopted service. Pure.
 
 funker.enable           `true` adopts the service. Alone, it only records the requests
-funker.scale.min        the minimum number of replicas. With 0, the service sleeps when idle (1, and
-                        0 for a companion)
-funker.scale.max        the maximum number of replicas (20, and 1 with a mount or for a companion)
+funker.scale.min        the minimum number of replicas. With 0, the service sleeps when idle (your
+                        `replicas`, and 0 for a companion)
+funker.scale.max        the maximum number of replicas (20, and 1 with a mount or for a companion,
+                        but at least your `replicas`)
 funker.scale.idle       the time without load after which it sleeps (5m, and 2s for a companion)
 funker.scale.headroom   spare capacity, as for functions (1)
 funker.scale.cpu        the CPU use per replica: `70%` of its limit or else of a core, or a number
-                        of cores. This label adopts the service, too
+                        of cores. This label adopts the service, too, and leaves it its own route
 funker.scale.pinned     `true` leaves the number of replicas to you
 funker.scale.query      a Prometheus query whose value is the load of all replicas
 funker.scale.target     the value of that query that one replica can handle
@@ -92,6 +93,7 @@ _KNOWN = (
     *(AWAKE_HOURS_LABEL, *(row.label for row in _HTTP_ROWS)),
     *(PORT, HOST, STICKY, HEALTH_PATH, _SLOTS, MAX_INFLIGHT_LABEL, _TIMEOUT),
 )
+_REQUEST_LABELS = (ENABLE, PORT, "funker.http.", HEALTH_PATH, _SLOTS, MAX_INFLIGHT_LABEL, _TIMEOUT)
 _TRUE = ("true", "1", "yes", "on")
 _FALSE = ("false", "0", "no", "off", "")
 #: Queries are sent every few seconds, and stored in every catalogue.
@@ -176,6 +178,12 @@ def asks_for_adoption(labels: Mapping[str, str], container_labels: Mapping[str, 
 
 def is_enabled(labels: Mapping[str, str]) -> bool:
     return _enable_value(labels) in _TRUE
+
+
+def uses_gateway(labels: Mapping[str, str]) -> bool:
+    """Whether an adopted service has a label that needs its requests to pass the gateway."""
+    has_request_label = any(name.startswith(_REQUEST_LABELS) for name in labels)
+    return is_enabled(labels) and (has_request_label or read_labels(labels).scale.get("min") == 0)
 
 
 def own_labels(labels: Mapping[str, str]) -> dict[str, str]:

@@ -19,6 +19,8 @@ class DataMount(NamedTuple):
     is_read_only: bool = False
     #: Whether it is a cluster volume, which the swarm itself brings to a task's node.
     is_shared: bool = False
+    #: The option `type` of a volume's driver.
+    file_system: str = ""
 
     @property
     def is_written_by_all(self) -> bool:
@@ -41,7 +43,10 @@ class ServiceDescription:
     arguments: tuple[str, ...] = ()
     #: False for global services and jobs.
     is_replicated: bool = True
-    has_several_replicas: bool = False
+    #: The count that its owner has written.
+    replicas: int = 1
+    #: Whether `funker scale NAME=0` has stopped it.
+    is_stopped: bool = False
     #: In cores.
     cpu_limit: float | None = None
     mounts: tuple[DataMount, ...] = ()

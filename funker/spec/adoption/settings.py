@@ -2,7 +2,7 @@
 
 The labels say what the user wants, and `Adoption.scale` what is safe:
 
-- A service whose load Funker can't see keeps its replica count.
+- A service whose load Funker can't see, or that its owner has stopped, keeps its replica count.
 - A service that nothing would wake, or that could wake without its data, keeps at least one.
 
 Each such limit comes with a finding. These are only the limits that the services' specs show.
@@ -220,7 +220,8 @@ class _Reader:
         scale, scale_obstacles = self._safe_policy(
             None if errors else requested, is_proxied=not proxy_obstacles
         )
-        is_proxied = self._kind == "web" and not proxy_obstacles
+        uses_gateway = label.uses_gateway(self.service.labels) or self.routing.leads_to_gateway
+        is_proxied = self._kind == "web" and uses_gateway and not proxy_obstacles
         needs_proxy = not self._has_own_signal or (requested is not None and not requested.min)
         return Adoption(
             kind=self._kind,
@@ -358,11 +359,16 @@ class _Reader:
         is_companion = self._kind == "companion"
         if not (given or self._has_own_signal or is_companion):
             return None, []
-        fields: dict[str, float] = {"min": 0, "idle": COMPANION_IDLE_S} if is_companion else {}
+        replicas = self.service.replicas
+        if self.service.is_stopped or not (replicas or given.get("min") == 0):
+            return None, []
+        fields = {"min": min(replicas, given.get("max", replicas))}
+        if is_companion:
+            fields = {"min": 0, "idle": COMPANION_IDLE_S}
         is_single = self._written_mount if self.labels.cpu else is_companion or self.service.mounts
         default_max = 1 if is_single else ScalePolicy().max
-        fields |= {"max": max(default_max, given.get("min", 1)), **given}
-        if fields.get("min", 1) > fields["max"]:
+        fields |= {"max": max(default_max, replicas, given.get("min", 1)), **given}
+        if fields["min"] > fields["max"]:
             return None, [Finding(f"label {label.MIN} is above {label.MAX}", "Correct one")]
         return ScalePolicy.model_validate({**fields, "cpu": self.labels.cpu}), []
 
@@ -384,9 +390,6 @@ class _Reader:
     def _scale_obstacles(self) -> Iterator[Finding]:
         """Yield the reasons why the service must keep its replica count."""
         service = self.service
-        has_count = (
-            self.labels.cpu or "max" in self.labels.scale or self.labels.scale.get("min", 0) > 1
-        )
         if not service.is_replicated:
             yield Finding("its mode isn't `replicated`, so it has no replica count")
         elif service.published_ports and not self._has_own_signal:
@@ -396,9 +399,6 @@ class _Reader:
                 "it has no Traefik router, and no service needs it",
                 f"Add {label.CPU}, {label.HOST} or {label.QUERY}, or name it in {label.NEEDS}",
             )
-        elif self._kind == "companion" and service.has_several_replicas and not has_count:
-            problem = "it has several replicas, and would wake with one"
-            yield Finding(problem, f"Set the label {label.MAX} to their number")
         elif not self.labels.scale.get("min") and (evidence := self._cluster_evidence):
             yield Finding(
                 f"{evidence}, so it may be a cluster that needs all of them",
@@ -413,8 +413,6 @@ class _Reader:
             target_cores(requested.cpu, self.service.cpu_limit)
         except SpecError as error:
             yield Finding(f"label {label.CPU}: {error.problem}", error.hint.rstrip("."))
-        if self.service.has_several_replicas:  # the default maximum would take them away
-            yield from self._missing_maximum()
         if self._local_data and self.service.node_count > 1 and requested.max > 1:
             yield self._missing_data(self._local_data[0], "start")
 
@@ -422,7 +420,8 @@ class _Reader:
         if self.labels.cpu and self._written_mount and "max" not in self.labels.scale:
             yield Finding(
                 f"it gets no more replicas, because all would write to {self._written_mount}",
-                f"Set the label {label.MAX} to 1, unless the app is made for that",
+                f"Set the label {label.MAX} to {max(1, self.service.replicas)}, unless the app is "
+                "made for that",
             )
 
     @property

@@ -91,7 +91,7 @@ def _item(name: str, service: Fields, stack: Fields, environment: dict[str, str]
             environment=environment,
             arguments=tuple(map(with_names, words)),
             is_replicated=mode == "replicated" or is_unknown(mode),
-            has_several_replicas=replicas > 1,
+            replicas=replicas,
             mounts=tuple(_data_mounts(service, stack["volumes"])),
             files=tuple(
                 posixpath.join(directory, target)
@@ -102,7 +102,6 @@ def _item(name: str, service: Fields, stack: Fields, environment: dict[str, str]
             networks=tuple(sorted(networks)),
             aliases=tuple(sorted(aliases)),
         ),
-        replicas=max(1, replicas),
         memory_limit=service.get("memory_limit", 0),
         memory_reservation=service.get("memory_reservation", 0),
         restart_condition=service.get("restart_condition") or "any",
@@ -141,6 +140,7 @@ def _data_mounts(service: Fields, volumes: Fields) -> Iterator[DataMount]:
             is_bind=kind == "bind",
             is_read_only=is_read_only,
             is_shared=kind == "cluster",
+            file_system=volume.get("driver_opts", {}).get("type", ""),
         )
 
 

@@ -5,6 +5,7 @@ import copy
 
 import pytest
 
+from funker.backends.swarm.services.adoption_records import load_ownerships
 from funker.cli.session import Session
 from tests.unit.backends.swarm.fake_swarm import FakeSwarm
 
@@ -46,11 +47,10 @@ def swarm(monkeypatch, tmp_path):
         ("jobs run shop_wiki", 127),
         ("rm -y shop_wiki", 127),
         ("rm -y wiki", 127),
-        ("rollback shop_wiki", 127),
+        ("rollback shop_wiki 1", 127),
         ("versions shop_wiki", 127),
         ("diff shop_wiki", 127),
         ("rebuild shop_wiki", 127),
-        ("scale shop_wiki=2", 127),
         ("open --no-browser shop_wiki", 127),
         ("invite ada --call shop_wiki", 127),
         ("mcp shop_wiki", 127),
@@ -65,17 +65,24 @@ def test_commands_for_functions_refuse_an_adopted_service(run_cli, command, expe
     assert code == expected_code
 
 
-@pytest.mark.parametrize(
-    ("count", "flags"),
-    [
-        ("2", "--label-add funker.scale.pinned=true --replicas 2"),
-        ("auto", "--label-rm funker.scale.pinned"),
-    ],
-)
-def test_scale_prints_the_docker_command(run_cli, count, flags):
-    _, _, err = run_cli("scale", f"wiki={count}")
-    assert f"docker service update {flags} shop_wiki" in " ".join(err.split())
-    assert "funker wake shop_wiki --for 1h" in " ".join(err.split())
+def test_scale_to_0_stops_a_service_until_auto(run_cli, swarm):
+    def is_stopped():
+        return load_ownerships(swarm.engine)["service-1"].is_stopped
+
+    code, out, err = run_cli("scale", "wiki=0")
+    assert (code, out, "shop_wiki is stopped" in err, is_stopped()) == (
+        0,
+        "shop_wiki\n",
+        True,
+        True,
+    )
+    assert "it is stopped" in run_cli("wake", "wiki")[2]
+    assert (run_cli("scale", "wiki=auto")[0], is_stopped()) == (0, False)
+
+
+def test_rollback_needs_a_previous_version(run_cli):
+    code, _, err = run_cli("rollback", "wiki")
+    assert (code, "shop_wiki has no previous version" in err) == (125, True)
 
 
 def test_ls_prints_only_names_that_rm_accepts(run_cli):
@@ -86,4 +93,4 @@ def test_ls_prints_only_names_that_rm_accepts(run_cli):
 
 def test_wake_refuses_a_stopped_service_that_funker_does_not_scale(run_cli):
     code, _, err = run_cli("wake", "wiki")
-    assert (code, "docker service scale shop_wiki=1" in " ".join(err.split())) == (2, True)
+    assert (code, "funker scale shop_wiki=1" in " ".join(err.split())) == (2, True)

@@ -194,7 +194,8 @@ def test_the_registry_of_a_controller_without_that_variable_is_kept(swarm):
         "Image": "registry.test/team/funker-controller@sha256:" + "a" * 64,
         "Labels": {components.COMPONENT_LABEL: "reconciler"},
     }
-    swarm.add({"Name": "funker_reconciler", "TaskTemplate": {"ContainerSpec": container}})
+    template, mode = {"ContainerSpec": container}, {"Replicated": {"Replicas": 1}}
+    swarm.add({"Name": "funker_reconciler", "TaskTemplate": template, "Mode": mode})
     SwarmMigration(swarm.engine).prepare()
     settings = stack.previous_settings(swarm.engine, components.services(swarm.engine))
     assert settings["FUNKER_REGISTRY"] == "registry.test/team"

@@ -56,7 +56,7 @@ def test_the_way_a_file_is_saved_makes_no_difference(read, content):
         ("configs: [a, {source: b, target: /etc/b}]", "files", ("/a", "/etc/b")),
         ("secrets: [a, {source: b, target: c}]", "files", ("/run/secrets/a", "/run/secrets/c")),
         ("deploy: {mode: global}", "is_replicated", False),
-        ("<<: *base", "has_several_replicas", True),
+        ("<<: *base", "replicas", 2),
     ],
 )
 def test_short_and_long_syntaxes_are_read(read, fields, attribute, expected):

@@ -22,9 +22,10 @@ from funker.backends.models import (
     Rollback,
     RoutingTraefik,
 )
+from funker.backends.swarm.adopted import owners
 from funker.backends.swarm.adopted.docker_checks import docker_check
 from funker.backends.swarm.adopted.inspector import Inspector
-from funker.backends.swarm.adopted.leaving import HAND_BACK_LABEL, LeavingServices
+from funker.backends.swarm.adopted.leaving import HAND_BACK_LABEL, LeavingServices, owner_s_count
 from funker.backends.swarm.adopted.listing import SwarmListing, list_swarm, list_tasks
 from funker.backends.swarm.adopted.reader import adopted_function, describe
 from funker.backends.swarm.adopted.traefiks import (
@@ -35,16 +36,19 @@ from funker.backends.swarm.adopted.traefiks import (
 )
 from funker.backends.swarm.adopted.versions import template_hash
 from funker.backends.swarm.engine.client import Engine
-from funker.backends.swarm.engine.objects import ImageConfig, Service, Task
+from funker.backends.swarm.engine.objects import ImageConfig, Service, ServiceSpec, Task
 from funker.backends.swarm.services.adoption_records import (
+    OWNERSHIP_LABEL,
+    RECORD_LABEL,
     load_records,
     remove_records,
     save_record,
 )
-from funker.backends.swarm.services.components import component_of, is_adoptable
+from funker.backends.swarm.services.components import component_of, is_adoptable, is_adopted_service
 from funker.backends.swarm.services.function_services import Services
+from funker.backends.swarm.services.ownership import Ownership, follow
 from funker.backends.swarm.services.references import image_config
-from funker.backends.swarm.services.service_reader import desired_replicas, is_locked, labels_of
+from funker.backends.swarm.services.service_reader import desired_replicas, labels_of
 from funker.backends.swarm.volumes.keeper import STARTING, Keeper, needs_keeper
 from funker.protocol.upstreams import HealthCheck, ReportedTraefik
 from funker.spec.adoption.labels import ADOPTING_LABELS
@@ -73,6 +77,7 @@ TRAEFIK_POLL_INTERVAL_S = 2.0
 class _Observed:
     service: Service
     adoption: Adoption
+    ownership: Ownership
     tasks: list[Task] = field(default_factory=list)
     #: Derived from the fields above. None after they have changed.
     function: DeployedFunction | None = None
@@ -86,6 +91,8 @@ class _Observed:
     docker_check_of: str = ""
     setups_by_traefik: dict[str, str] = field(default_factory=dict)
     poll_at: float = 0.0
+    #: The spec that `scale` has written since the service was listed.
+    written: ServiceSpec | None = None
 
 
 class AdoptedFleet:
@@ -96,16 +103,20 @@ class AdoptedFleet:
         trusted_traefiks: Collection[str] = (),
         *,
         keeper: Keeper,
+        clock: Callable[[], float] = time.monotonic,
     ) -> None:
         """`event_count` returns a number that changes with each event of a service or a node."""
         self._engine = engine
         self._event_count = event_count
         self._keeper = keeper
+        self._clock = clock
         self._trusted_traefiks = trusted_traefiks
         self._leaving = LeavingServices()
         self._inspector = Inspector(engine)
         #: By service ID.
         self._records: dict[str, AdoptionRecord] = {}
+        #: Why a service's rollback couldn't be finished, or its owner's write be stored, by name.
+        self._owner_errors: dict[str, str] = {}
         self._observed: dict[str, _Observed] = {}
         self._listing: SwarmListing | None = None
         #: The event count at the last listing. None after a write, whose event may be late.
@@ -130,7 +141,7 @@ class AdoptedFleet:
         return {each.service["ID"]: each.function for each in observed if each.function}
 
     def observe(self) -> AdoptedObservation:
-        now = time.monotonic()
+        now = self._clock()
         if (count := self._event_count()) != self._listed_count or now >= self._resync_at:
             self._list_services(now)
             self._listed_count = count
@@ -144,17 +155,22 @@ class AdoptedFleet:
 
     def scale(self, name: str, replicas: int) -> None:
         """Set the replica count, unless the service has changed since it was observed."""
-        service = self._observed[name].service
+        observed = self._observed[name]
+        service = observed.service
         self._listed_count = None
+        unchanged = [(service["Spec"], service.get("UpdateStatus")), (observed.written, None)]
 
         def is_unchanged(latest: Service) -> bool:
-            expected = {**service["Spec"], "Mode": None}
-            return {**latest["Spec"], "Mode": None} == expected and not is_locked(latest)
+            return (latest["Spec"], latest.get("UpdateStatus")) in unchanged
 
         with self._engine.errors():
             if desired_replicas(service["Spec"]) == 0:
                 self._keeper.require_checked(service["Spec"])
-            Services(self._engine).set_replicas_if(service, replicas, is_unchanged)
+            if Services(self._engine).set_replicas_if(service, replicas, is_unchanged):
+                observed.written = {
+                    **service["Spec"],
+                    "Mode": {"Replicated": {"Replicas": replicas}},
+                }
 
     def act(self, name: str, action: AdoptedAction) -> None:
         if name not in self._observed:
@@ -169,7 +185,7 @@ class AdoptedFleet:
             case Rollback(template=template) if template == template_hash(service["Spec"]):
                 self._listed_count = None
                 with self._engine.errors():
-                    Services(self._engine).roll_back(service)
+                    owners.roll_back(self._engine, service)
 
     def close(self) -> None:
         self._inspector.close()
@@ -179,18 +195,31 @@ class AdoptedFleet:
         return bool(self._observed or self._trusted_traefiks)
 
     def _list_services(self, now: float) -> None:
-        if self._listing is not None and not (self._is_in_use or self._has_labelled_service()):
+        previous_layout = self._listing.layout if self._listing else None
+        is_needed = previous_layout is None or previous_layout.ownerships or self._is_in_use
+        if not (is_needed or self._has_labelled_service()):
             return
         records = load_records(self._engine)
-        previous_layout = self._listing.layout if self._listing else None
-        self._listing = services, layout = list_swarm(self._engine, previous_layout)
+        listing = list_swarm(self._engine, previous_layout)
+        if self._keep_up_with_owners(listing):  # the autoscaler must not see half of a rollback
+            listing = list_swarm(self._engine, listing.layout)
+        self._listing = services, layout = listing
+        counts = {name: desired_replicas(each["Spec"]) or 0 for name, each in services.items()}
+        unrestored = {
+            name
+            for name, service in services.items()
+            if service["ID"] in layout.ownerships
+            and counts[name] != owner_s_count(layout.ownership(service).count, counts[name])
+        }
         adoptable = [describe(each, layout) for each in services.values() if is_adoptable(each)]
         others = [describe(each, layout) for each in services.values() if not is_adoptable(each)]
         hands_back_all = any(
             component_of(service) and HAND_BACK_LABEL in labels_of(service)
             for service in services.values()
         )
-        adoptable = self._leaving.update(services, adoptable, now, hands_back_all=hands_back_all)
+        adoptable = self._leaving.update(
+            services, adoptable, now, unrestored=unrestored, hands_back_all=hands_back_all
+        )
         inputs = [*adoptable, *others], layout.gateway_networks(services.values())
         if inputs != self._inputs:
             self._inputs = inputs
@@ -200,7 +229,12 @@ class AdoptedFleet:
             self._inspector.forget(name)
         has_new_layout = layout != previous_layout
         self._observed = {
-            name: self._updated(services[name], adoption, now, has_new_layout=has_new_layout)
+            name: self._updated(
+                _Observed(
+                    services[name], adoption, layout.ownership(services[name]), changed_at=now
+                ),
+                has_new_layout=has_new_layout,
+            )
             for name, adoption in sorted(self._adoptions.items())
         }
         for observed in self._observed.values():
@@ -215,11 +249,31 @@ class AdoptedFleet:
         needed = {
             service["ID"]
             for name, service in services.items()
-            if name in self._observed or desired_replicas(service["Spec"]) == 0
+            if name in self._observed or not counts[name]
         }
-        if records.keys() - needed:
-            remove_records(self._engine, keep=needed)
+        remove_records(self._engine, RECORD_LABEL, records.keys() - needed)
         self._poll_traefiks_at = now
+
+    def _keep_up_with_owners(self, listing: SwarmListing) -> bool:
+        """Store the owners' writes, and finish their rollbacks. Return whether there was one."""
+        stored = listing.layout.ownerships
+        has_written = False
+        self._owner_errors = {}
+        outdated = set(stored)
+        for name, service in listing.services.items():
+            if (known := stored.get(service["ID"])) is None:
+                continue
+            ownership = follow(known, service)
+            if is_adopted_service(service) or ownership.is_needed_by(service):
+                outdated.remove(service["ID"])
+            try:
+                if ownership.pending or ownership != known:
+                    with self._engine.errors():
+                        has_written |= owners.keep_up(self._engine, service)
+            except BackendError as error:
+                self._owner_errors[name] = error.message
+        remove_records(self._engine, OWNERSHIP_LABEL, outdated)
+        return has_written
 
     def _read_docker_check(self, observed: _Observed) -> None:
         """Read it again after each change, because its image may have been pulled since."""
@@ -256,19 +310,19 @@ class AdoptedFleet:
                 self._engine.api.services(filters={"label": label}) for label in ADOPTING_LABELS
             )
 
-    def _updated(
-        self, service: Service, adoption: Adoption, now: float, *, has_new_layout: bool
-    ) -> _Observed:
-        observed = self._observed.get(service["Spec"]["Name"])
-        if observed is None or observed.service["ID"] != service["ID"]:
-            return _Observed(service, adoption, changed_at=now)
-        if observed.service != service:
-            observed.changed_at = now
-        if has_new_layout or (observed.service, observed.adoption) != (service, adoption):
-            observed.service = service
-            observed.adoption = adoption
-            observed.function = None
-            observed.poll_at = now
+    def _updated(self, new: _Observed, *, has_new_layout: bool) -> _Observed:
+        observed = self._observed.get(new.service["Spec"]["Name"])
+        if observed is None or observed.service["ID"] != new.service["ID"]:
+            return new
+        if observed.service != new.service:
+            observed.changed_at = new.changed_at
+        is_same = (observed.adoption, observed.ownership) == (new.adoption, new.ownership)
+        if has_new_layout or not is_same or observed.service != new.service:
+            observed.service = new.service
+            observed.adoption = new.adoption
+            observed.ownership = new.ownership
+            observed.function = observed.written = None
+            observed.poll_at = new.changed_at
         return observed
 
     def _poll_tasks(self, now: float) -> None:
@@ -298,6 +352,7 @@ class AdoptedFleet:
             inspection=self._inspector.result(function.name),
             wake_obstacle=function.adopted.wake_obstacle
             or self._keeper.wake_problem(observed.service["Spec"]),
+            owner_error=self._owner_errors.get(function.name, ""),
             unheld=self._keeper.unheld.get(function.name, unchecked),
             traefik_setup=observed.traefik_setup,
             has_hidden_selection=observed.has_hidden_selection,

@@ -1,8 +1,8 @@
 """Hands adopted services back to the swarm and their proxies, for `funker down`.
 
 The controller does this best, because it holds requests until a service is up, and can withdraw its
-routes from Traefik. Whatever it leaves asleep is woken directly once it is gone, unless it could
-start without its data.
+routes from Traefik. Whatever count it hasn't restored is written directly once it is gone, unless
+the service could start without its data.
 """
 
 from __future__ import annotations
@@ -13,15 +13,16 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 
 from funker.backends.errors import BackendError
 from funker.backends.proxy_setup import UPSTREAM
-from funker.backends.swarm.adopted.leaving import HAND_BACK_LABEL, START_TIMEOUT_S
+from funker.backends.swarm.adopted.leaving import HAND_BACK_LABEL, START_TIMEOUT_S, owner_s_count
 from funker.backends.swarm.adopted.listing import list_swarm, list_tasks
 from funker.backends.swarm.adopted.reader import describe
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service, Task
 from funker.backends.swarm.relay.process import open_controller
+from funker.backends.swarm.services.adoption_records import load_ownerships
 from funker.backends.swarm.services.components import component_of, is_adopted_service
 from funker.backends.swarm.services.function_services import Services
-from funker.backends.swarm.services.service_reader import desired_replicas
+from funker.backends.swarm.services.service_reader import desired_replicas, is_update_paused
 from funker.backends.swarm.services.tasks import TERMINAL_STATES, is_running, state_of
 from funker.progress_log import report_progress, report_warning
 from funker.protocol.errors import FunkerError
@@ -39,6 +40,8 @@ _MAX_SILENCE_S = 15.0
 #: A new router has seen every Traefik after this long. Traefik polls every 5 s by default.
 _PROVIDER_POLL_S = 10.0
 _POLL_INTERVAL_S = 0.5
+#: Stands for the settings of a service that no longer has its labels.
+_JUST_REMOVED = Adoption(has_data=True, has_local_data=True)
 
 
 @contextlib.contextmanager
@@ -51,7 +54,7 @@ def handed_back(
     """
     lines: list[str] = []
     # A proxy may still have the routes of a service whose labels were just removed.
-    if not (has_proxy_network or any(map(is_adopted_service, services))):
+    if not (has_proxy_network or any(map(is_adopted_service, services)) or load_ownerships(engine)):
         yield lines
         return
     hand_back = _HandBack(engine)
@@ -60,7 +63,7 @@ def handed_back(
         yield lines
     finally:
         # Not earlier, because the reconciler could put them to sleep again.
-        hand_back.wake_remaining()
+        hand_back.restore_remaining()
     lines += hand_back.summary()
 
 
@@ -86,27 +89,37 @@ class _HandBack:
             network for description in descriptions for network in description.networks
         }
         # Read only once, because no web service may sleep once the gateway is gone.
-        self._adoptions = read_adoptions(descriptions, networks)
+        adoptions = read_adoptions(descriptions, networks)
+        recorded = (name for name in services if services[name]["ID"] in self._layout.ownerships)
+        self._adoptions = dict.fromkeys(recorded, _JUST_REMOVED) | adoptions
         self._traefiks = [service.name for service in descriptions if is_traefik(service)]
         #: Why each service must stay asleep. Read only once: nodes rarely join during a command.
         self._blocked = dict(self._find_blocked(services))
-        self._were_asleep = set(self._asleep(services.values()))
+        self._were_wakeable = [
+            name
+            for name, adoption in sorted(adoptions.items())
+            if adoption.may_sleep and self._layout.ownership(services[name]).count == 0
+        ]
+        self._failures: dict[str, str] = {}
+        #: The owners' counts of the services that have had another one, by name.
+        self._restored: dict[str, int] = {}
+        self._unrestored()
         self._has_routes = any(
             adoption.web and adoption.web.routes for adoption in self._adoptions.values()
         )
         self._are_routes_withdrawn = False
-        self._failures: dict[str, str] = {}
 
     def _find_blocked(self, services: Mapping[str, Service]) -> Iterator[tuple[str, str]]:
         stopped = {
             name: services[name]
-            for name, adoption in self._adoptions.items()
-            if _has_no_replicas(services[name]) and not adoption.is_pinned
+            for name in self._adoptions
+            if _has_no_replicas(services[name])
+            and self._layout.ownership(services[name]).count != 0
         }
         obstacles = {
             name: self._layout.homes.for_adopted(service["Spec"]).obstacle
             for name, service in stopped.items()
-            if self._adoptions[name].has_local_data and self._adoptions[name].scale is not None
+            if self._adoptions[name].has_local_data
         }
         companions = {name: adoption.companions for name, adoption in self._adoptions.items()}
         for name in stopped:
@@ -153,30 +166,30 @@ class _HandBack:
         self._are_routes_withdrawn = has_seen_proxies and not status.provided
         if status.report_age_s > _MAX_SILENCE_S:
             return ""
-        if asleep := self._asleep(self._list()):
-            self._were_asleep.update(asleep)
-            return f"waiting for {', '.join(sorted(asleep))} to wake"
+        if names := sorted(self._unrestored()):
+            return f"waiting for the replica count of {', '.join(names)}"
         if has_gateway and status.provided:
             return f"waiting for Traefik to take over {', '.join(sorted(status.provided))}"
         if has_gateway and self._has_routes and not has_seen_proxies:
             return "waiting for Traefik"
         return ""
 
-    def wake_remaining(self) -> None:
-        """Give a replica to each service that still sleeps, companions first."""
-        asleep = self._asleep(self._list())
-        self._were_asleep.update(asleep)
-        for group in wake_order(self._adoptions, asleep):
+    def restore_remaining(self) -> None:
+        """Give each service its owner's count, companions first."""
+        services = self._unrestored()
+        for group in wake_order(self._adoptions, services):
             companions = {name for each in group for name in self._adoptions[each].companions}
-            with_data = {name for name in group if self._adoptions[name].has_data}
+            asleep = (name for name in group if _has_no_replicas(services[name]))
+            with_data = {name for name in asleep if self._adoptions[name].has_data}
             self._wait_until(_has_started, companions - {*group}, "to start")
             self._wait_until(_has_exited, with_data, "to stop")
             for name in group:
-                report_progress(f"waking {name}")
+                count = self._restored[name]
+                report_progress(f"scaling {name} to {count}")
                 try:
                     with self._engine.errors():
-                        self._services.set_replicas_if(asleep[name], 1, _has_no_replicas)
-                except BackendError as error:  # the others must still wake
+                        self._services.set_replicas_if(services[name], count, lambda _: True)
+                except BackendError as error:  # the others must still get theirs
                     self._failures[name] = error.message
 
     def _wait_until(
@@ -185,7 +198,8 @@ class _HandBack:
         deadline = time.monotonic() + WAKE_TIMEOUT_S
         last_names: Collection[str] = ()
         while names and time.monotonic() < deadline:
-            services = [service for service in self._list() if service["Spec"]["Name"] in names]
+            listed = list_swarm(self._engine, self._layout).services
+            services = [service for name, service in listed.items() if name in names]
             tasks = list_tasks(self._engine, services, self._layout)
             names = sorted(s["Spec"]["Name"] for s in services if not is_done(s, tasks[s["ID"]]))
             if names:
@@ -195,14 +209,16 @@ class _HandBack:
                 time.sleep(_POLL_INTERVAL_S)
 
     def summary(self) -> Iterator[str]:
-        if woken := sorted(self._were_asleep - self._failures.keys()):
-            yield f"woke {', '.join(woken)}"
-        if any(adoption.scale for adoption in self._adoptions.values()):
-            yield "`docker stack deploy` restores the replica counts of adopted services"
+        if names := sorted(self._restored.keys() - self._failures.keys()):
+            counts = ", ".join(f"{name}={self._restored[name]}" for name in names)
+            yield f"restored the replica counts {counts}"
+        for name in self._were_wakeable:
+            yield f"nothing wakes {name} now, because you have given it 0 replicas. Scale it up"
         for name, reason in self._blocked.items():
             yield f"{name} is still asleep, because {reason}. Then scale it up"
         for name, reason in self._failures.items():
-            yield f"{name} is still asleep ({reason}): run `docker service scale {name}=1`"
+            command = f"docker service scale {name}={self._restored[name]}"
+            yield f"{name} doesn't have its replica count ({reason}): run `{command}`"
         if self._gateway is None:
             return
         if self._has_routes and not self._are_routes_withdrawn:
@@ -221,20 +237,20 @@ class _HandBack:
                 "upstream, or they fail until `funker up`"
             )
 
-    def _list(self) -> list[Service]:
-        with self._engine.errors():
-            return [*self._engine.api.services()]
-
-    def _asleep(self, services: Iterable[Service]) -> dict[str, Service]:
-        return {
-            name: service
-            for service in services
-            if (name := service["Spec"]["Name"]) in self._adoptions
-            and self._adoptions[name].scale is not None
-            and not self._adoptions[name].is_pinned
-            and name not in self._blocked
-            and _has_no_replicas(service)
-        }
+    def _unrestored(self) -> dict[str, Service]:
+        """Return the services that are to get their owner's count, and note that count."""
+        services, layout = list_swarm(self._engine, self._layout)
+        unrestored = {}
+        for name in services.keys() & self._adoptions.keys() - self._blocked.keys():
+            service = services[name]
+            current = desired_replicas(service["Spec"]) or 0
+            if (count := owner_s_count(layout.ownership(service).count, current)) != current:
+                self._restored[name] = count
+                if current and is_update_paused(service):
+                    self._failures[name] = "a write would resume its paused update"
+                else:
+                    unrestored[name] = service
+        return unrestored
 
 
 def _has_no_replicas(service: Service) -> bool:

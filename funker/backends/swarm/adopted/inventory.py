@@ -20,7 +20,6 @@ from funker.backends.swarm.services.references import image_config
 from funker.backends.swarm.services.service_reader import (
     constraints_of,
     container_of,
-    desired_replicas,
     labels_of,
     unix_time,
 )
@@ -93,7 +92,6 @@ def _item(
     nodes = placement.matching_nodes(template, layout.nodes)
     return InventoryItem(
         description=description,
-        replicas=desired_replicas(spec) or 1,
         memory_limit=int((resources.get("Limits") or {}).get("MemoryBytes") or 0),
         memory_reservation=int((resources.get("Reservations") or {}).get("MemoryBytes") or 0),
         restart_condition=(template.get("RestartPolicy") or {}).get("Condition") or "any",
@@ -101,7 +99,7 @@ def _item(
         unmounted_volumes=_unmounted_volumes(service, image),
         written_files=tuple(findings.files),
         check_error=findings.error,
-        docker_check=docker_check(service, image),
+        docker_check=docker_check(service, image, nodes),
         is_adoptable=is_adoptable(service),
         may_have_more_nodes=not any(map(selects_node, constraints_of(spec))),
         only_node=placement.hostname(nodes[0]) if len(nodes) == 1 else "",

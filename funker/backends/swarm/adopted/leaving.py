@@ -1,6 +1,6 @@
 """Follows services that are no longer adopted, until they run without Funker. Pure.
 
-Such a service wakes if Funker had put it to sleep. Traefik keeps Funker's copy of its routes
+Such a service gets its owner's replica count back. Traefik keeps Funker's copy of its routes
 until it has had time to find the service's own, and the gateway serves it until Traefik has had
 time to drop the copy.
 """
@@ -8,14 +8,13 @@ time to drop the copy.
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Container, Mapping
 from dataclasses import dataclass, field, replace
 
 from funker.backends.models import DeployedFunction
 from funker.backends.swarm.engine.objects import Service
-from funker.backends.swarm.services.service_reader import desired_replicas, labels_of
 from funker.protocol.upstreams import PROVIDER_TIMEOUT_S, TRAEFIK_DISCOVERY_S
-from funker.spec.adoption.labels import MIN, PINNED, is_enabled, own_labels
+from funker.spec.adoption.labels import ENABLE, is_enabled, own_labels
 from funker.spec.adoption.service import ServiceDescription
 
 #: A label of the gateway's service. While it is set, all services count as no longer adopted.
@@ -28,12 +27,8 @@ START_TIMEOUT_S = 120.0
 class _State:
     #: Funker's labels, as they were when it was last adopted.
     labels: Mapping[str, str] = field(default_factory=dict)
-    #: Whether it still has them.
-    is_labelled: bool = False
-    #: Whether Funker has put it to sleep.
-    is_asleep: bool = False
     running_since: float = math.inf
-    #: When it had left and no longer had to be woken. None while it is adopted.
+    #: When it had left and had its owner's count. None while it is adopted.
     left_at: float | None = None
     withdrawn_at: float = math.inf
 
@@ -50,24 +45,27 @@ class LeavingServices:
         descriptions: Collection[ServiceDescription],
         now: float,
         *,
+        unrestored: Container[str],
         hands_back_all: bool,
     ) -> list[ServiceDescription]:
-        """Record the adoptable services. Return them with their labels until they leave."""
+        """Record the adoptable services. Return them with their labels until they leave.
+
+        The `unrestored` ones have a count that isn't their owner's.
+        """
         previous = self._states
         self._states = {}
         for description in descriptions:
             name = description.name
             state = previous.get(name)
-            if labels := _labels_while_asleep(services[name]):
-                state = state or _State(labels)
-                state.is_asleep = True
             is_adopted = is_enabled(description.labels)
+            if state is None and name in unrestored:  # it has left while no reconciler ran
+                labels = own_labels(services[name].get("PreviousSpec", {}).get("Labels") or {})
+                state = _State(labels if is_enabled(labels) else {ENABLE: "true"})
             if is_adopted:
                 state = state or _State()
                 state.labels = own_labels(description.labels)
             if state is None:
                 continue
-            state.is_labelled = is_adopted
             if is_adopted and not hands_back_all:
                 state.left_at = None
                 state.withdrawn_at = math.inf
@@ -89,17 +87,16 @@ class LeavingServices:
         adopted = function.adopted
         assert adopted is not None
         state.running_since = min(state.running_since, now) if function.running else math.inf
-        may_sleep = adopted.settings.may_sleep and state.is_labelled
-        is_stopped = not function.wanted and not function.pinned
-        state.is_asleep = is_stopped and (state.is_asleep or may_sleep)
-        must_wake = state.is_asleep and not (may_sleep and state.left_at is None)
+        count = owner_s_count(adopted.owner_replicas, function.wanted)
+        is_adopted = state.left_at is None
+        if is_adopted and function.spec.scale and not function.pinned:
+            count = function.wanted
+        elif is_adopted and adopted.settings.obstacles:  # a typo must not stop busy replicas
+            count = count and max(count, function.wanted)
+        adopted = replace(adopted, count_to_restore=None if count == function.wanted else count)
         if state.left_at is None:
-            return (
-                replace(function, adopted=replace(adopted, must_wake=True))
-                if must_wake
-                else function
-            )
-        if must_wake:
+            return replace(function, adopted=adopted)
+        if count != function.wanted:
             state.left_at = now
         elif not function.wanted or now >= min(
             state.running_since + TRAEFIK_DISCOVERY_S, state.left_at + START_TIMEOUT_S
@@ -108,18 +105,10 @@ class LeavingServices:
         return replace(
             function,
             spec=function.spec.changed(scale=None),
-            adopted=replace(adopted, must_wake=must_wake, is_withdrawn=now >= state.withdrawn_at),
+            adopted=replace(adopted, is_withdrawn=now >= state.withdrawn_at),
         )
 
 
-def _labels_while_asleep(service: Service) -> dict[str, str]:
-    """Return Funker's earlier labels, if they were changed while the service was asleep.
-
-    The previous spec shows that even if the reconciler wasn't running then.
-    """
-    previous = service.get("PreviousSpec")
-    if not previous or desired_replicas(previous) != 0 or desired_replicas(service["Spec"]) != 0:
-        return {}
-    labels = own_labels(previous.get("Labels") or {})
-    could_sleep = is_enabled(labels) and labels.get(MIN, "0") == "0" and PINNED not in labels
-    return labels if could_sleep and labels != own_labels(labels_of(service)) else {}
+def owner_s_count(known: int | None, current: int) -> int:
+    """Return the count to hand back. If the owner's is unknown, it only has to be positive."""
+    return max(1, current) if known is None else known

@@ -9,6 +9,7 @@ from funker.backends.models import DeployedFunction
 from funker.backends.swarm.adopted.reader import SwarmLayout, adopted_function, describe
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service, Task
+from funker.backends.swarm.services.adoption_records import load_ownerships
 from funker.backends.swarm.services.components import is_adoptable
 from funker.backends.swarm.services.placement import is_down
 from funker.backends.swarm.services.service_reader import networks_of
@@ -37,7 +38,8 @@ def list_swarm(engine: Engine, previous: SwarmLayout | None = None) -> SwarmList
         nodes = sorted(engine.api.nodes(), key=lambda node: str(node["ID"]))
     has_volumes = any(is_adoptable(s) and local_mounts(s["Spec"]) for s in services.values())
     homes = volume_store.load(engine) if has_volumes else Homes()
-    return SwarmListing(services, SwarmLayout(nodes, networks, homes))
+    # After the services, because a write is announced before it is sent.
+    return SwarmListing(services, SwarmLayout(nodes, networks, homes, load_ownerships(engine)))
 
 
 def list_tasks(

@@ -17,8 +17,9 @@ from funker.backends.swarm.engine.objects import (
     Task,
 )
 from funker.backends.swarm.services import placement
-from funker.backends.swarm.services.components import component_of, is_adoptable
+from funker.backends.swarm.services.components import component_of, is_adoptable, is_adopted_service
 from funker.backends.swarm.services.network import NETWORK
+from funker.backends.swarm.services.ownership import Ownership, follow
 from funker.backends.swarm.services.service_reader import (
     container_of,
     desired_replicas,
@@ -64,6 +65,13 @@ class SwarmLayout:
     #: By ID.
     networks: Mapping[str, Network]
     homes: Homes = field(default_factory=Homes)
+    #: As they are stored, by service ID. Each concerns only its own service.
+    ownerships: Mapping[str, Ownership] = field(default_factory=dict, compare=False)
+
+    def ownership(self, service: Service) -> Ownership:
+        if (stored := self.ownerships.get(service.get("ID", ""))) or is_adopted_service(service):
+            return follow(stored, service)
+        return Ownership(replicas=desired_replicas(service["Spec"]))
 
     def network_names(self, service: Service) -> tuple[str, ...]:
         """Return the names of the service's networks, with `funker` last."""
@@ -96,6 +104,8 @@ def describe(service: Service, layout: SwarmLayout) -> ServiceDescription:
     spec = service["Spec"]
     container = container_of(service)
     ports = (spec.get("EndpointSpec") or {}).get("Ports") or []
+    ownership = layout.ownership(service)
+    has_count = is_adoptable(service) and desired_replicas(spec) is not None
     description = ServiceDescription(
         name=spec["Name"],
         stack=stack_of(service),
@@ -105,7 +115,8 @@ def describe(service: Service, layout: SwarmLayout) -> ServiceDescription:
         environment=variables_of(spec),
         arguments=(*(container.get("Command") or ()), *(container.get("Args") or ())),
         is_replicated=desired_replicas(spec) is not None,
-        has_several_replicas=(desired_replicas(spec) or 0) > 1,
+        replicas=ownership.replicas if has_count and ownership.replicas is not None else 1,
+        is_stopped=ownership.is_stopped,
         cpu_limit=_cpu_limit(spec),
         mounts=tuple(_data_mounts(container)),
         files=tuple(_file_targets(container)),
@@ -136,12 +147,14 @@ def _data_mounts(container: ContainerSpec) -> Iterator[DataMount]:
     for mount in container.get("Mounts") or []:
         if (kind := mount.get("Type", "volume")) == "tmpfs":
             continue
+        driver = (mount.get("VolumeOptions") or {}).get("DriverConfig") or {}
         yield DataMount(
             target=mount.get("Target", ""),
             source=mount.get("Source", ""),
             is_bind=kind == "bind",
             is_read_only=bool(mount.get("ReadOnly")),
             is_shared=kind == "cluster",
+            file_system=(driver.get("Options") or {}).get("type", ""),
         )
 
 
@@ -162,8 +175,11 @@ def adopted_function(
     running = sum(task.is_running for task in live)
     replicas = desired_replicas(spec)
     wanted = sum(task.is_wanted for task in live) if replicas is None else replicas
-    is_paused = adoption.scale is not None and is_locked(service) and is_update_paused(service)
-    findings = (*adoption.obstacles, *adoption.warnings, *[_PAUSED_UPDATE] * is_paused)
+    ownership = layout.ownership(service)
+    is_paused = is_locked(service) and is_update_paused(service)
+    findings = [*adoption.obstacles, *adoption.warnings]
+    if is_paused and adoption.scale is not None:
+        findings.append(_PAUSED_UPDATE)
     warnings = tuple(map(str, findings))
     # During a wake-up, the only tasks may be those that the last sleep is still removing.
     is_scheduled = any(task.get("DesiredState") != "remove" for task in tasks)
@@ -205,10 +221,11 @@ def adopted_function(
             settings=adoption,
             subnets=layout.subnets(web.networks) if web else (),
             tasks=tuple(live),
-            version=read_version(service, tasks),
+            version=read_version(service, tasks, ownership),
             wake_obstacle=str(data.obstacle or ""),
             wrong_nodes=data.wrong_nodes,
-            is_locked=is_locked(service),
+            owner_replicas=wanted if replicas is None else ownership.count,
+            is_paused=is_paused,
             has_slept=has_slept,
         ),
     )

@@ -25,9 +25,8 @@ from funker.backends.swarm.control_plane import (
 from funker.backends.swarm.control_plane.up import kept_image
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service, ServiceSpec
-from funker.backends.swarm.lowered_counts import COUNT_LABEL
 from funker.backends.swarm.services import components
-from funker.backends.swarm.services.adoption_records import RECORD_LABEL
+from funker.backends.swarm.services.adoption_records import OWNERSHIP_LABEL, RECORD_LABEL
 from funker.backends.swarm.services.availability import require_active
 from funker.backends.swarm.services.network import NETWORK, STACK
 from funker.backends.swarm.services.placement import hostname
@@ -60,8 +59,8 @@ _TRANSIENT_LABELS = {
     HOLD_LABEL,
     MOVE_LABEL,
     OPERATION_LABEL,
+    OWNERSHIP_LABEL,
     RECORD_LABEL,
-    COUNT_LABEL,
 }
 
 

@@ -211,6 +211,7 @@ class ServiceSpec(TypedDict, total=False):
 class UpdateStatus(TypedDict, total=False):
     State: str
     Message: str
+    StartedAt: str
 
 
 class TaskCounts(TypedDict, total=False):

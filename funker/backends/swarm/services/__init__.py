@@ -4,7 +4,8 @@ service_spec       builds a service spec from a function spec
 service_settings   writes and reads each setting of a task template
 service_reader     reads service specs, including those of stack files
 service_status     the status of functions
-adoption_records   stores the record of each adopted service
+adoption_records   stores the records of each adopted service
+ownership          follows what the owner of an adopted service has written
 node_images        records which images each node has
 exclusion_label    names the labels that keep a function off a node without its image or data
 availability       detects that a command's own node is drained

@@ -23,8 +23,9 @@ from funker.backends.operations.held import require_held
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Node, Service, ServiceSpec, Task
 from funker.backends.swarm.engine.version_conflicts import is_version_conflict, retry_on_conflict
+from funker.backends.swarm.services.adoption_records import announce_write
 from funker.backends.swarm.services.availability import require_no_mtu_change
-from funker.backends.swarm.services.components import is_adopted_service
+from funker.backends.swarm.services.components import is_adoptable, is_adopted_service
 from funker.backends.swarm.services.network import removed_network_error
 from funker.backends.swarm.services.placement import add_constraint, is_down
 from funker.backends.swarm.services.service_reader import (
@@ -268,11 +269,12 @@ class Services:
             if condition(latest):
                 _set_replicas(latest["Spec"], replicas)
 
-        return self._edit(service, apply, cached=service)
+        return self._edit(service, apply)
 
-    def roll_back(self, service: Service) -> None:
-        """Do what `docker service rollback` does. Fails if the service has changed meanwhile."""
-        self._write(service, rollback="previous")
+    def replace_spec(self, service: Service, spec: ServiceSpec) -> None:
+        """Write an adopted service's spec. Fails if the service has changed meanwhile."""
+        announce_write(self._engine, service, spec)
+        self._write({**service, "Spec": spec})
 
     def set_label(self, service: Service, name: str, value: str | None) -> None:
         """Set a label of the service, or remove it if `value` is None. Restarts no task."""
@@ -405,6 +407,8 @@ class Services:
             if latest["Spec"] == before and not login:
                 return False
             require_held(latest["Spec"]["Name"])
+            if latest["Spec"]["Mode"] != before["Mode"] and is_adoptable(latest):
+                announce_write(self._engine, {**latest, "Spec": before}, latest["Spec"])
             self._write(latest, login)
             return True
 

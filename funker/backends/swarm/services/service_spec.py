@@ -18,7 +18,7 @@ Every function's service follows these rules:
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from typing import Any
 
 from funker.backends.swarm.engine.objects import (
@@ -100,15 +100,17 @@ def specs_equal(left: Any, right: Any) -> bool:
     return bool(normalized_spec(left) == normalized_spec(right))
 
 
-def normalized_spec(value: Any) -> Any:
+def normalized_spec(value: Any, ignored: Container[str] | None = None) -> Any:
     """Return a spec, or a part of one, without the values that make no difference."""
     if isinstance(value, Mapping):
         normalized = {
-            key: normalized_spec(item) for key, item in value.items() if key not in _IGNORED_FIELDS
+            key: normalized_spec(item, ignored)
+            for key, item in value.items()
+            if key not in (ignored or _IGNORED_FIELDS)
         }
         return {key: item for key, item in normalized.items() if item not in (None, "", 0, {}, [])}
     if isinstance(value, list | tuple):
-        return [normalized_spec(item) for item in value if not is_automatic(item)]
+        return [normalized_spec(item, ignored) for item in value if not is_automatic(item)]
     return value
 
 

@@ -15,7 +15,6 @@ from collections.abc import Collection, Iterable, Sequence
 import docker.errors
 
 from funker.backends.errors import BackendError, Removed
-from funker.backends.swarm import lowered_counts
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import MountSpec, Service, ServiceSpec, Task
 from funker.backends.swarm.services import exclusion_label
@@ -93,8 +92,6 @@ class Keeper:
         """
         # If a service has just been removed, the next pass does without it.
         with self._engine.errors(), contextlib.suppress(Removed, docker.errors.NotFound):
-            if repair:
-                self._stranded.restore_counts()
             anchor = self._observe()
             self._record_volumes_in_use()
             store.write_labels(self._engine, self._homes, {})
@@ -146,7 +143,6 @@ class Keeper:
 
     def release(self) -> None:
         """Remove all holders, after the controller. Users are then free to replace a volume."""
-        lowered_counts.restore_all(self._engine)
         self._observe()
         for service in self._holders:
             self._remove(service)

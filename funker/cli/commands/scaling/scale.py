@@ -16,7 +16,6 @@ from funker.protocol.errors import FunkerError
 
 if TYPE_CHECKING:
     from funker.backends.interfaces.connections import Connector
-    from funker.backends.interfaces.function_reader import FunctionReader
     from funker.backends.models import DeployedFunction
 
 _USAGE = "Usage: funker scale NAME=N [NAME=auto]..."
@@ -29,8 +28,10 @@ def scale(
     words: Annotated[
         list[str],
         options.function_argument(
-            "A function and its number of replicas. NAME=auto resumes autoscaling.",
+            "A function or adopted service, and its number of replicas. NAME=auto resumes "
+            "autoscaling.",
             metavar="NAME=N",
+            with_adopted=True,
         ),
     ],
 ) -> None:
@@ -38,26 +39,35 @@ def scale(
 
     An autoscaled function stays at this number until `funker scale NAME=auto`. `funker scale NAME
     N` is the same as `funker scale NAME=N`.
+
+    For an adopted service, the number is your `replicas`, as with `docker service scale`. At 0, the
+    service is stopped, and no request wakes it.
     """
-    from funker.backends.errors import NoPolicy
+    from funker.backends.adopted_names import find_any
+    from funker.backends.errors import BackendError, NoPolicy
     from funker.deploy.database_guard import require_saved
 
     requested = parse_counts(words)
     backend = backend_of(ctx)
     # Resolve all names before changing anything.
-    targets = [(_find(backend, name, count), count) for name, count in requested]
+    targets = [(find_any(backend, name), count) for name, count in requested]
     for function, count in targets:
-        if count is None and function.spec.scale is None:
+        if function.adopted:
+            if count and not function.wanted and (obstacle := function.adopted.wake_obstacle):
+                raise BackendError(f"{function.name} can't start: {obstacle}")
+        elif count is None and function.spec.scale is None:
             raise NoPolicy(function.name, stack=function.stack)
-        if count is not None and count < function.wanted:
+        elif count is not None and count < function.wanted:
             require_saved(backend, function.spec, "scaling down")
     for function, count in targets:
         with output.progress():
-            if count is None:
+            if function.adopted:
+                backend.scale_adopted(function.name, count)
+            elif count is None:
                 backend.unpin(function.name)
             else:
                 backend.scale(function.name, count)
-        if function.stack:
+        if function.stack and (count is not None or not function.adopted):
             output.warn(
                 f"{function.name} belongs to the stack {function.stack}: the next `docker "
                 "stack deploy` restores the number in its file"
@@ -130,32 +140,17 @@ def _report_restart(name: str, replicas: int) -> None:
         output.note(f"{name} has no replicas to restart")
 
 
-def _find(backend: FunctionReader, name: str, count: int | None) -> DeployedFunction:
-    """Return the function. For an adopted service, the error has the Docker command to run."""
-    from funker.backends.errors import NotAFunction
-    from funker.spec.adoption.labels import PINNED
-
-    try:
-        return backend.find(name)
-    except NotAFunction as error:
-        flags = f"--label-add {PINNED}=true --replicas {count}"
-        if count is None:
-            flags = f"--label-rm {PINNED}"
-        error.hint = (
-            "Funker writes nothing but its replica count, so it can't pin or unpin it. Run "
-            f"`docker service update {flags} {error.service()}`. To keep it awake for a while, "
-            f"run `funker wake {error.service()} --for 1h`."
-        )
-        raise
-
-
 def _summary(function: DeployedFunction, count: int | None) -> str:
+    if function.adopted and count == 0:
+        return f"{function.name} is stopped until `funker scale {function.name}=auto`"
+    if function.adopted and count is None:
+        return f"{function.name} follows its labels"
     if count is None:
         assert function.spec.scale is not None
         between = f"between {function.spec.scale.min} and {function.spec.scale.max}"
         return f"{function.name} scales with the load, {between} replicas"
     text = f"{function.name} scaled to {count} replica{'' if count == 1 else 's'}"
-    if function.spec.scale is None:
+    if function.spec.scale is None or function.adopted:
         return text
     return f"{text}, and pinned there; `funker scale {function.name}=auto` unpins it"
 

@@ -78,6 +78,8 @@ def _require_may_sleep(function: DeployedFunction, *, held_until: float) -> None
     hint = f"See `funker inspect {name}`."
     if function.pinned:
         reason = "its number of replicas is pinned"
+    elif policy is None and not function.wanted:
+        reason, hint = "it is stopped", f"Start it with `funker scale {name}=1`."
     elif adoption and adoption.obstacles and not adoption.may_sleep:
         reason, fix = adoption.obstacles[0]
         hint = f"{fix}." if fix else hint

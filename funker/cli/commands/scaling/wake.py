@@ -94,12 +94,10 @@ def wake(
 def _require_wakeable(function: DeployedFunction) -> None:
     """Raise `UsageError` if it has no replicas, and the autoscaler doesn't set their number."""
     is_autoscaled = function.spec.scale is not None and not function.pinned and function.routed
-    if function.wanted or is_autoscaled or (function.adopted and function.adopted.must_wake):
+    if function.wanted or is_autoscaled or (function.adopted and function.adopted.count_to_restore):
         return
     name = function.name
     hint = f"Start it with `funker scale {name}=1`."
-    if function.adopted:
-        hint = f"Start it with `docker service scale {name}=1`. See also `funker inspect {name}`."
     reason = (
         "it is pinned at 0 replicas" if function.pinned else "it is stopped, and not autoscaled"
     )

@@ -77,7 +77,7 @@ def sleep_obstacles(
 def is_dropped_in_sleep(middleware: str, service: ServiceLabels, index: LabelIndex) -> bool:
     """Whether Traefik might have no other definition of the middleware while `service` sleeps."""
     return not any(
-        definer.uses_virtual_ip or (definer is not service and not definer.is_adopted)
+        definer.uses_virtual_ip or (definer is not service and not definer.uses_gateway)
         for definer in index.middleware_definers[middleware]
     )
 

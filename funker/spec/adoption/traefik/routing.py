@@ -140,7 +140,7 @@ class TraefikLabels:
         return self._priorities.copyable(
             service
             for service in self._index.services
-            if service.is_adopted
+            if service.uses_gateway
             and service.name not in self._unreachable
             and self._draft(service).routes is not None
         )

@@ -11,7 +11,7 @@ from functools import cached_property
 
 from funker.protocol.defaults import PROXY_PORT
 from funker.protocol.upstreams import DOCKER_PROVIDER, SWARM_PROVIDER, HealthCheck
-from funker.spec.adoption.labels import is_enabled
+from funker.spec.adoption.labels import uses_gateway
 from funker.spec.adoption.traefik.decoding import parse_duration, parse_integer
 from funker.spec.adoption.traefik.label_tree import BOOLEANS, LabelNode, parse_labels
 from funker.spec.adoption.traefik.rules import Rule, parse_rule
@@ -84,7 +84,7 @@ class ServiceLabels:
     def __init__(self, name: str, labels: Mapping[str, str]) -> None:
         self.name = name
         self.root = root = parse_labels(labels)
-        self.is_adopted = is_enabled(labels)
+        self.uses_gateway = uses_gateway(labels)
         # Traefik exposes services by default, so a missing label may mean either.
         self.is_enabled = BOOLEANS.get(root.text("enable").strip().lower(), True)
         self.network = root.text("swarm.network") or root.text("docker.network")

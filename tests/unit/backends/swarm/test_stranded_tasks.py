@@ -5,9 +5,8 @@ import copy
 
 import pytest
 
-from funker.backends.swarm import lowered_counts, stranded_tasks
+from funker.backends.swarm import stranded_tasks
 from funker.backends.swarm.stranded_tasks import StrandedTasks, is_stranded
-from funker.backends.swarm.volumes.keeper import Keeper
 from funker.backends.swarm.volumes.record import constraint_for
 from tests.unit.backends.swarm.fake_swarm import FakeSwarm
 
@@ -87,61 +86,10 @@ def test_an_adopted_service_whose_volume_is_unchecked_gets_no_new_task(swarm):
     assert service == before
 
 
-def interrupt_repair(swarm, monkeypatch, stranded, *, writes):
-    """Let a repair fail after the engine has carried out this many of its writes."""
-    api, send, sent = swarm.engine.api, swarm.engine.api.send, []
-
-    def lose_response(request, **options):
-        response = send(request, **options)
-        sent.extend({request.method} - {"GET"})
-        if len(sent) == writes:
-            raise KeyboardInterrupt
-        return response
-
-    with monkeypatch.context() as patch:
-        patch.setattr(api, "send", lose_response)
-        with pytest.raises(KeyboardInterrupt):
-            repair(stranded, swarm, running=0)
-
-
-@pytest.mark.parametrize("writes", [1, 2, 3, 4])
-@pytest.mark.parametrize("successor", ["same reconciler", "next reconciler", "down"])
-def test_an_interrupted_repair_restores_the_count(swarm, monkeypatch, writes, successor):
-    service = add(swarm, {"funker.enable": "true"})
-    spec, stranded = copy.deepcopy(service["Spec"]), StrandedTasks(swarm.engine)
-    stranded.restore_counts()
-    interrupt_repair(swarm, monkeypatch, stranded, writes=writes)
-    assert (service["Spec"] == spec) == (writes != 2)
-    {
-        "same reconciler": stranded.restore_counts,
-        "next reconciler": lambda: Keeper(swarm.engine).update(repair=True),
-        "down": Keeper(swarm.engine).release,
-    }[successor]()
-    assert service["Spec"] == spec
-    assert swarm.engine.api.configs() == []
-
-
-def scale(service, replicas):
-    service["Spec"]["Mode"] = {"Replicated": {"Replicas": replicas}}
-    service["Version"]["Index"] += 1
-
-
-@pytest.mark.parametrize(("before", "after"), [(0, None), (3, None), (None, 3)])
-def test_a_repair_keeps_a_count_that_the_owner_has_set_meanwhile(swarm, before, after):
+@pytest.mark.parametrize("replicas", [0, 3])
+def test_a_repair_keeps_a_count_that_the_owner_has_set_meanwhile(swarm, replicas):
     service = add(swarm, {"funker.enable": "true"})
     observed = copy.deepcopy(service)
-    if before is not None:
-        scale(service, before)
-    lowered_counts.lower(swarm.engine, observed, 0)
-    if after is not None:
-        scale(service, after)
-    lowered_counts.restore_all(swarm.engine)
-    assert service["Spec"]["Mode"]["Replicated"]["Replicas"] == (after or before)
-    assert swarm.engine.api.configs() == []
-
-
-def test_the_count_of_a_removed_service_is_forgotten(swarm):
-    lowered_counts.lower(swarm.engine, add(swarm, {"funker.enable": "true"}), 0)
-    swarm.services.clear()
-    lowered_counts.restore_all(swarm.engine)
-    assert swarm.engine.api.configs() == []
+    service["Spec"]["Mode"] = mode = {"Replicated": {"Replicas": replicas}}
+    StrandedTasks(swarm.engine).replace([observed], [], swarm.nodes)
+    assert service["Spec"]["Mode"] == mode

@@ -68,8 +68,9 @@ def test_a_version_that_never_passes_its_probe_gets_no_write_and_the_last_good_i
         ({}, {}, True),
         ({"rolls_back": False}, {}, False),
         ({"crash": None}, {}, False),
-        ({"previous_template": "another broken one"}, {}, False),
-        ({}, {"is_locked": True}, False),
+        ({"previous_template": "another broken one"}, {}, True),
+        ({"previous_template": "second"}, {}, False),
+        ({}, {"is_paused": True}, False),
     ],
 )
 def test_funker_does_only_the_rollback_that_swarm_would_have_done(version, state, is_rolled_back):

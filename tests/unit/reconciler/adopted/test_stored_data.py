@@ -18,7 +18,7 @@ SERVED = AdoptionRecord(served_template="1f3a", served_image="wiki:7")
 @pytest.mark.parametrize(
     ("findings", "text"),
     [
-        ({"volumes": ("/data",)}, "anonymous volume at /data"),
+        ({"volumes": ("/data",)}, "in-memory volume at /data"),
         ({"files": ("/app/db.sqlite",)}, "would delete /app/db.sqlite"),
         ({"memory_store": "redis-server"}, "redis-server has no volume"),
         ({"error": "no image"}, "can't check its container for data (no image)"),
@@ -204,7 +204,7 @@ def test_a_service_sleeps_only_once_its_record_is_stored():
     "reason",
     [
         lambda swarm: swarm.load.update(web={"queued": 1}),
-        lambda swarm: swarm.state["web"].update(must_wake=True),
+        lambda swarm: swarm.state["web"].update(count_to_restore=1),
         lambda swarm: swarm.adoptions.update(web=replace(NOTES, scale=ScalePolicy(min=1))),
         lambda swarm: swarm.router.update(provided={}),
         lambda swarm: setattr(swarm, "template", "second"),

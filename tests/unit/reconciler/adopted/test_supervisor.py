@@ -304,9 +304,9 @@ def test_draining_tasks_return_to_service_with_the_load():
     assert (swarm.run(2).counts, swarm.draining_tasks("web")) == ({"web": 3}, [])
 
 
-def test_nothing_is_written_during_an_update():
+def test_nothing_is_written_while_an_update_is_paused():
     swarm = Swarm(web=WEB).run(3)
-    swarm.state["web"] = {"is_locked": True}
+    swarm.state["web"] = {"is_paused": True}
     swarm.run(60).load["web"] = {"inflight": 300}
     assert swarm.run(10).writes == []
     swarm.state["web"] = {}
@@ -373,7 +373,7 @@ def test_a_service_with_data_wakes_only_after_its_last_task_has_exited():
 def test_a_service_that_may_no_longer_sleep_is_woken_once():
     swarm = Swarm(web=WEB).run(60)
     swarm.adoptions["web"] = dataclasses.replace(WEB, scale=None)
-    swarm.state["web"] = {"must_wake": True}
+    swarm.state["web"] = {"count_to_restore": 1}
     assert swarm.run(1).counts == {"web": 1}
     swarm.state["web"] = {}
     swarm.counts["web"] = 3

@@ -193,7 +193,7 @@ def test_a_new_reconciler_wakes_no_service_before_it_has_heard_from_the_router()
     ("needed", "floor"), [(COMPANION, 5), (replace(COMPANION, kind="worker"), 1)]
 )
 @pytest.mark.parametrize(
-    ("replicas", "state"), [(1, {}), (0, {"tasks": TASKS}), (0, {"must_wake": True})]
+    ("replicas", "state"), [(1, {}), (0, {"tasks": TASKS}), (0, {"count_to_restore": 1})]
 )
 def test_a_service_that_is_awake_or_waking_keeps_those_awake_that_it_needs(
     needed, floor, replicas, state
@@ -291,10 +291,12 @@ def test_a_service_without_data_wakes_while_its_last_task_is_stopping():
     assert Reconciler(web=with_tasks()).allows(1)
 
 
-@pytest.mark.parametrize(("replicas", "commands"), [(0, [SetReplicas("web", 1)]), (3, [])])
-def test_a_service_that_must_wake_gets_a_replica_and_other_commands_pass(replicas, commands):
+@pytest.mark.parametrize(("replicas", "commands"), [(0, [SetReplicas("web", 3)]), (3, [])])
+def test_a_service_that_is_not_scaled_gets_its_owner_s_count_and_other_commands_pass(
+    replicas, commands
+):
     others = [SetReplicas("add", 0), LogMessage("hello")]
-    supervisor = Reconciler(replicas, web=service(WEB, must_wake=True)).supervisor
+    supervisor = Reconciler(replicas, web=service(WEB, count_to_restore=3)).supervisor
     assert supervisor.filter(others, 100, is_fresh=True) == others + commands
     assert ("web" in supervisor, "add" in supervisor) == (True, False)
 

@@ -533,15 +533,6 @@ def test_a_stack_deploy_with_the_same_template_keeps_the_count(replicas, written
     assert swarm.wanted() == before
 
 
-@pytest.mark.parametrize("template", ["a", "b"])
-def test_a_stack_deploy_that_stops_needed_replicas_gets_a_hint_until_one_does_not(template):
-    swarm = stack_with(4)
-    for written in (1, SCALES_TO_ZERO.max):
-        swarm.update_function(wanted=written, template=template)
-        swarm.run(2)
-        assert (f"`replicas: {SCALES_TO_ZERO.max}`" in swarm.snapshot()["hint"]) == (written == 1)
-
-
 @pytest.mark.parametrize("written", [1, 3])
 def test_a_stack_s_new_template_is_verified_however_long_it_loads(written):
     swarm = Swarm(add_function(0, scale=ScalePolicy(min=0, idle=5), stack="shop", template="a"))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from dataclasses import replace
 
 import pytest
@@ -101,7 +102,7 @@ def needs(names):
         ),
         pytest.param(
             {"web": web(volumes=["files:/files"], deploy={"replicas": 3})},
-            {"web": SLEEP | {"funker.scale.max": "3"}},
+            {"web": SLEEP},
             id="replicas with a mount",
         ),
         pytest.param(
@@ -325,3 +326,19 @@ def test_the_gateway_has_to_join_the_network_of_the_proxy(inventory_of, labels, 
 def test_a_health_check_that_delays_each_wake_up_gets_advice(advice_for, check, labels, advice):
     cautions = advice_for({"app": web("app", *labels, healthcheck=check)})["app"].cautions
     assert [advice in str(caution) for caution in cautions] == ([True] if advice else [])
+
+
+@pytest.mark.parametrize(("file_system", "can_sleep"), [("tmpfs", False), ("ext4", True)])
+def test_a_volume_in_memory_does_not_outlast_sleep(tmp_path, file_system, can_sleep):
+    volumes = {"files": {"driver_opts": {"type": file_system, "device": "disk"}}}
+    path = tmp_path / "stack.yml"
+    services = {"web": web(volumes=["files:/files"])}
+    path.write_text(json.dumps({"services": services, "volumes": volumes}))
+    advice = checked_advice(read_stack_files([str(path)], {}).inventory)["web"]
+    assert advice.can_sleep == can_sleep
+    assert can_sleep or "at /files is in memory" in advice.obstacles[0].problem
+
+
+def test_a_stopped_database_is_not_proposed_as_a_companion(advice_for):
+    advice = advice_for({"web": web(**USES_DB), "db": database(deploy={"replicas": 0})})
+    assert "it is stopped" in [finding.problem for finding in advice["db"].obstacles]

@@ -229,18 +229,20 @@ def test_neither_of_two_services_with_one_host_name_gets_it():
 
 
 @pytest.mark.parametrize(
-    ("labels", "has_several_replicas", "expected"),
+    ("labels", "replicas", "expected"),
     [
-        ({}, False, (0, 1)),
-        ({"funker.scale.min": "1"}, False, (1, 1)),
-        ({}, True, None),
-        ({"funker.scale.min": "1"}, True, None),
-        ({"funker.scale.min": "2"}, True, (2, 2)),
-        ({"funker.scale.max": "3"}, True, (0, 3)),
+        ({}, 1, (0, 1)),
+        ({"funker.scale.min": "1"}, 1, (1, 1)),
+        ({}, 2, (0, 2)),
+        ({"funker.scale.min": "1"}, 2, (1, 2)),
+        ({"funker.scale.min": "2"}, 2, (2, 2)),
+        ({"funker.scale.max": "3"}, 2, (0, 3)),
+        ({}, 0, None),
+        ({"funker.scale.min": "0"}, 0, (0, 1)),
     ],
 )
-def test_a_companion_needs_only_the_first_label(labels, has_several_replicas, expected):
-    db = service("db", {**ENABLED, **labels}, has_several_replicas=has_several_replicas)
+def test_a_companion_needs_only_the_first_label(labels, replicas, expected):
+    db = service("db", {**ENABLED, **labels}, replicas=replicas)
     app = web({"funker.needs": "db"}, environment={"DB_HOST": "db"})
     assert limits(adoption(db, app)) == expected
     assert adoption(app, db).companions == ("shop_db",)
@@ -327,7 +329,8 @@ def test_a_pinned_service_does_not_sleep():
             (1, 20),
         ),
         (service("web", {**ROUTER, **ENABLED, "funker.scale.max": "1"}), (1, 1)),
-        (web(has_several_replicas=True), (0, 20)),
+        (web(replicas=2), (0, 20)),
+        (web(replicas=3, mounts=(VOLUME,)), (0, 3)),
         (web(environment={"PUBLIC_URL": "http://web/"}), (0, 20)),
     ],
 )

@@ -1,5 +1,7 @@
 """What happens to a service whose labels no longer let it sleep."""
 
+from dataclasses import replace
+
 import pytest
 
 from funker.backends.swarm.adopted.leaving import (
@@ -8,6 +10,7 @@ from funker.backends.swarm.adopted.leaving import (
     LeavingServices,
 )
 from funker.backends.swarm.adopted.reader import SwarmLayout, adopted_function, describe
+from funker.backends.swarm.services.ownership import Ownership
 from funker.backends.swarm.services.service_reader import is_locked
 from funker.protocol.upstreams import PROVIDER_TIMEOUT_S
 from funker.spec.adoption.settings import read_adoptions
@@ -34,42 +37,48 @@ def spec(labels, replicas):
     return {"Name": "web", "Labels": labels, "TaskTemplate": template, "Mode": mode}
 
 
-def observe(leaving, now, labels, replicas, *, previous=None, tasks=(), hands_back_all=False):
-    """Return the service as the reconciler sees it, or None if it doesn't."""
+def service_of(spec):
     times = dict.fromkeys(("CreatedAt", "UpdatedAt"), "2026-01-01T00:00:00Z")
-    service = {"Spec": spec(labels, replicas), "PreviousSpec": previous, **times}
-    descriptions = leaving.update(
-        {"web": service}, [describe(service, LAYOUT)], now, hands_back_all=hands_back_all
-    )
+    return {"ID": "id", "Version": {"Index": 1}, "Spec": spec, **times}
+
+
+def observe(leaving, now, labels, replicas, *, owner=1, previous=None, tasks=(), **options):
+    """Return the service as the reconciler sees it, or None if it doesn't."""
+    service = service_of(spec(labels, replicas)) | ({"PreviousSpec": previous} if previous else {})
+    layout = replace(LAYOUT, ownerships={"id": Ownership(replicas=owner)})
+    options = {"unrestored": ["web"] * (replicas != owner), "hands_back_all": False, **options}
+    descriptions = leaving.update({"web": service}, [describe(service, layout)], now, **options)
     adoption = read_adoptions(descriptions, {"proxy"}).get("web")
-    return adoption and leaving.apply(adopted_function(service, adoption, tasks, LAYOUT), now)
+    return adoption and leaving.apply(adopted_function(service, adoption, tasks, layout), now)
 
 
 @pytest.mark.parametrize("labels", [ROUTER, ENABLED, {**SLEEPS, "funker.scale.idle": "typo"}])
 @pytest.mark.parametrize("was_observed", [True, False])
-def test_a_sleeping_service_must_wake_if_its_labels_no_longer_allow_sleep(labels, was_observed):
+@pytest.mark.parametrize(("owner", "count"), [(3, 3), (None, 1), (0, None)])
+def test_a_sleeping_service_gets_its_owner_s_count_if_its_labels_no_longer_allow_sleep(
+    labels, was_observed, owner, count
+):
     leaving = LeavingServices()
     if was_observed:
-        assert not observe(leaving, 0, SLEEPS, 0).adopted.must_wake
-    previous = None if was_observed else spec(SLEEPS, 0)
-    function = observe(leaving, 1, labels, 0, previous=previous)
-    assert (function.adopted.must_wake, function.spec.scale) == (True, None)
+        assert observe(leaving, 0, SLEEPS, 0, owner=owner).adopted.count_to_restore is None
+    function = observe(leaving, 1, labels, 0, owner=owner, previous=spec(SLEEPS, 0))
+    assert (function and function.adopted.count_to_restore) == count
 
 
-@pytest.mark.parametrize("labels", [ENABLED, {**SLEEPS, "funker.scale.pinned": "true"}])
-def test_a_service_that_its_user_has_stopped_stays_stopped(labels):
-    leaving = LeavingServices()
-    assert not observe(leaving, 0, labels, 0, previous=spec(SLEEPS, 1)).adopted.must_wake
-    assert not observe(leaving, 1, ROUTER, 0).adopted.must_wake
+@pytest.mark.parametrize("hands_back_all", [False, True])
+def test_a_pinned_service_keeps_its_count(hands_back_all):
+    labels = {**SLEEPS, "funker.scale.pinned": "true"}
+    function = observe(LeavingServices(), 0, labels, 0, hands_back_all=hands_back_all)
+    assert function.adopted.count_to_restore is None
 
 
 def test_without_its_minimum_a_service_wakes_once_and_keeps_its_routes_through_the_gateway():
     leaving = LeavingServices()
     observe(leaving, 0, SLEEPS, 0)
-    assert observe(leaving, 1, ENABLED, 0).adopted.must_wake
+    assert observe(leaving, 1, ENABLED, 0).adopted.count_to_restore == 1
     for now in (2, 2 + TRAEFIK_DISCOVERY_S, 3600):
         function = observe(leaving, now, ENABLED, 1, tasks=[RUNNING])
-        assert (function.spec.scale, function.adopted.must_wake) == (None, False)
+        assert (function.spec.scale, function.adopted.count_to_restore) == (None, None)
         assert function.adopted.settings.web.routes
         assert not function.adopted.is_withdrawn
 
@@ -97,7 +106,7 @@ def test_the_routes_of_a_service_that_does_not_start_are_withdrawn_too():
 
 def test_handing_back_all_services_lasts_until_it_is_undone():
     leaving = LeavingServices()
-    assert observe(leaving, 0, SLEEPS, 0, hands_back_all=True).adopted.must_wake
+    assert observe(leaving, 0, SLEEPS, 0, hands_back_all=True).adopted.count_to_restore == 1
     for now in (1, 100, 1000):
         function = observe(leaving, now, SLEEPS, 1, tasks=[RUNNING], hands_back_all=True)
     assert (function.adopted.is_withdrawn, function.spec.scale) == (True, None)

@@ -12,6 +12,7 @@ from funker.spec.adoption.settings import read_adoptions
 
 LAYOUT = SwarmLayout([], {"1": {"Name": "proxy", "Driver": "overlay"}})
 SERVICE = {
+    "Version": {"Index": 1},
     "CreatedAt": "2026-01-01T00:00:00Z",
     "UpdatedAt": "2026-01-01T00:00:00Z",
     "Spec": {
