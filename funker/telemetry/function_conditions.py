@@ -391,9 +391,7 @@ def _check_usage(state: FunctionStatus) -> Iterator[Condition]:
         yield Condition("slow", "saturated", f"Saturated: {state.saturation}")
     if state.cpu_target and state.unmeasured_nodes:
         nodes = one_line(", ".join(state.unmeasured_nodes))
-        yield Condition(
-            "slow", "unmeasured", f"CPU use unknown on {nodes}, so it doesn't scale down"
-        )
+        yield Condition("slow", "unmeasured", f"CPU use unknown on {nodes}, so it counts as full")
 
 
 def _check_job_rate(state: FunctionStatus) -> Iterator[Condition]:

@@ -4,7 +4,8 @@ It needs `ceil(cores of all replicas / target)` replicas. The other rules are th
 horizontal autoscaler:
 
 - A use within a tenth of the target changes nothing.
-- A starting or unmeasured replica counts as idle for a scale-up, and forbids a scale-down.
+- A starting or unmeasured replica counts as idle for a scale-up, and as fully used for a
+  scale-down.
 - The count at most doubles, or grows by four, once in each averaging window.
 - It falls only to the highest count of the stabilization window.
 """
@@ -27,6 +28,8 @@ class CpuRule:
 
     def __init__(self, target: float, windows: Windows) -> None:
         self.target = target
+        #: A replica's CPU limit, in cores.
+        self.limit: float | None = None
         self._windows = windows
         self._recent = RecentPeak(windows.stabilization_s)
         self._grown_at = -math.inf
@@ -42,7 +45,10 @@ class CpuRule:
         if needed == 1:
             reason += f"; it is idle below {idle_cores(self.target):.2g}"
         floor = Floor(needed, reason)
-        held = Floor(current, load.gap) if load.gap and needed < current else floor
+        unmeasured = max(0, current - len(load.cores)) if load.gap else 0
+        at_most = total + unmeasured * max(self.target, self.limit or 1.0)
+        kept = min(current, self._needed(at_most, current))
+        held = Floor(kept, load.gap) if needed < kept else floor
         if load.is_warming_up:  # the count may be that of requests, and needn't outlast them
             return max(self._stabilize(floor, now), held)
         return self._stabilize(held, now)

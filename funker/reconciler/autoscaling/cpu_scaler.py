@@ -30,7 +30,8 @@ class CpuScaler:
         if target is None or function.pinned:
             self.forget(name)
         else:
-            self._rules.setdefault(name, CpuRule(target, self._windows)).target = target
+            rule = self._rules.setdefault(name, CpuRule(target, self._windows))
+            rule.target, rule.limit = target, function.spec.limit_cpu
 
     def forget(self, name: str) -> None:
         self._rules.pop(name, None)

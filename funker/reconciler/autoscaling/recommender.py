@@ -473,7 +473,9 @@ def _replicas_while_failing(
         )
     if history.is_probing:
         return 1, "one replica tries the handler"
-    max_replicas = min(max(1, policy.min, math.ceil(stats.inflight / stats.slots)), policy.max)
+    # Overload may be why they exit, so those for a floor stay.
+    in_use = max(math.ceil(stats.inflight / stats.slots), stats.floor.replicas)
+    max_replicas = min(max(1, policy.min, in_use), policy.max)
     return min(max(1, stats.wanted), max_replicas), "its replicas can't serve"
 
 

@@ -19,7 +19,8 @@ _NO_MEASUREMENT = "the reconciler has no current measurement. See its log"
 class Windows(NamedTuple):
     """In seconds. Only tests change them."""
 
-    #: How long a running replica is ignored. Many use more CPU time to start than to serve.
+    #: How long a new replica is ignored. Many use more CPU time to start than to serve. Restarts
+    #: aren't new replicas, because overload may be their cause.
     warm_up_s: float = 60.0
     #: The time over which CPU use is averaged. Half of it suffices for a first value.
     average_s: float = 30.0
@@ -41,45 +42,63 @@ class Load(NamedTuple):
     is_warming_up: bool = False
 
 
+class _Interval(NamedTuple):
+    """The time between two samples of one task, and the CPU time used in it."""
+
+    duration_s: float
+    cpu_s: float
+
+
 @dataclass(slots=True)
 class _Replica:
-    """Times are on the reconciler's monotonic clock."""
+    """The successive tasks of one slot. Times are on the reconciler's monotonic clock."""
 
     reading: ReplicaReading
     #: When it last had a sample, or else was first seen running.
     sampled_at: float
     warm_at: float = math.inf
-    #: The samples of the averaging window, each with the time of its arrival.
-    samples: deque[tuple[float, Sample]] = field(default_factory=deque)
+    #: The latest sample of its current task, and the cores that it had used since the one before.
+    sample: Sample | None = None
+    cores: float | None = None
+    #: The intervals of the averaging window that began after its warm-up.
+    intervals: deque[_Interval] = field(default_factory=deque)
 
     def add(self, reading: ReplicaReading, now: float, windows: Windows) -> None:
+        if reading.task != self.reading.task:
+            self.sample = self.cores = None
         self.reading = reading
+        is_warm = self.sampled_at >= self.warm_at
         if reading.age_s is None:
             self.sampled_at = now
         else:
             self.warm_at = min(self.warm_at, now - reading.age_s + windows.warm_up_s)
         if (sample := reading.sample) is None:
             return
+        last, self.sample = self.sample, sample
         self.sampled_at = now
-        if self.samples:
-            _, last = self.samples[-1]
-            if sample.at <= last.at or sample.cpu_s < last.cpu_s:
-                self.samples.clear()
-        self.samples.append((now, sample))
-        while len(self.samples) > 2 and self.samples[1][0] <= now - windows.average_s:
-            self.samples.popleft()
+        self.cores = None
+        if last is not None and sample.at > last.at and sample.cpu_s >= last.cpu_s:
+            interval = _Interval(sample.at - last.at, sample.cpu_s - last.cpu_s)
+            self.cores = interval.cpu_s / interval.duration_s
+            if is_warm:
+                self.intervals.append(interval)
+        while (
+            self.intervals and self._measured_s - self.intervals[0].duration_s >= windows.average_s
+        ):
+            self.intervals.popleft()
+
+    @property
+    def _measured_s(self) -> float:
+        return sum(interval.duration_s for interval in self.intervals)
 
     def is_stale(self, now: float) -> bool:
         return now - self.sampled_at > STALE_AFTER_S
 
-    def latest_cores(self) -> float | None:
-        return _cores(self.samples[-2][1], self.samples[-1][1]) if len(self.samples) > 1 else None
-
     def average_cores(self, windows: Windows) -> float | None:
         """Return None until it has been measured for long enough after its warm-up."""
-        warm = [sample for at, sample in self.samples if at >= self.warm_at]
-        is_enough = warm and warm[-1].at - warm[0].at >= windows.average_s / 2
-        return _cores(warm[0], warm[-1]) if is_enough else None
+        if self._measured_s < windows.average_s / 2:
+            return None
+        return sum(interval.cpu_s for interval in self.intervals) / self._measured_s
 
 
 class Usage:
@@ -94,24 +113,24 @@ class Usage:
 
     def add(self, readings: Sequence[ReplicaReading], now: float) -> None:
         known = self._replicas
-        self._replicas = {
-            each.task: known.get(each.task) or _Replica(each, now) for each in readings
-        }
+        self._replicas = {}
         for reading in readings:
-            self._replicas[reading.task].add(reading, now, self._windows)
+            slot = reading.slot or reading.task
+            self._replicas[slot] = known.get(slot) or _Replica(reading, now)
+            self._replicas[slot].add(reading, now, self._windows)
 
     def evaluate(self, now: float) -> None:
         replicas = self._replicas.values()
-        measured = [each for each in replicas if each.samples and not each.is_stale(now)]
+        measured = [each for each in replicas if not each.is_stale(now)]
         unmeasured = {
             each.reading.node: each.reading.problem or _NO_MEASUREMENT
             for each in replicas
             if each.is_stale(now)
         }
-        latest = [cores for each in measured if (cores := each.latest_cores()) is not None]
+        latest = [each.cores for each in measured if each.cores is not None]
         self.report = {
             "cores": round(sum(latest), 3) if latest else None,
-            "memory": sum(each.samples[-1][1].memory for each in measured) or None,
+            "memory": sum(each.sample.memory for each in measured if each.sample) or None,
             "unmeasured": dict(sorted(unmeasured.items())),
         }
         averages = [each.average_cores(self._windows) for each in measured]
@@ -120,7 +139,3 @@ class Usage:
         if unmeasured:
             gap = f"its CPU use on {', '.join(sorted(unmeasured))} is unknown"
         self.load = Load(known, gap, is_warming_up=bool(gap) and not unmeasured)
-
-
-def _cores(first: Sample, last: Sample) -> float:
-    return (last.cpu_s - first.cpu_s) / (last.at - first.at)

@@ -79,7 +79,7 @@ class Meter:
             since = target.running_since
             age_s = None if since is None else max(0.0, time.time() - since)
             problem = "" if sample else problems.get(target.anchor, NO_CGROUP)
-            reading = ReplicaReading(target.task, target.node, age_s, sample, problem)
+            reading = ReplicaReading(target.task, target.node, age_s, sample, problem, target.slot)
             replicas[target.service].append(reading)
             if problem or since is None:
                 self._relist_at = -math.inf
@@ -98,7 +98,8 @@ class Meter:
 
     def _find_targets(self, services: Mapping[str, DeployedFunction]) -> list[Target]:
         names = {id: service.name for id, service in services.items()}
-        tasks = self._engine.api.tasks(filters={"desired-state": "running"})
+        # A restart is `ready` during its delay.
+        tasks = self._engine.api.tasks(filters={"desired-state": ["running", "ready"]})
         return find_targets(names, tasks, self._engine.api.nodes())
 
     def _ask_anchors(self) -> tuple[dict[str, dict[str, Sample]], dict[str, str]]:

@@ -11,6 +11,7 @@ from funker.backends.swarm.services.network import NETWORK
 from funker.backends.swarm.services.placement import hostname
 from funker.backends.swarm.services.service_reader import unix_time, variables_of
 from funker.backends.swarm.services.tasks import TERMINAL_STATES, addresses_of, state_of
+from funker.backends.swarm.stack_versions import version_of
 from funker.protocol.anchors.usage import SHORT_ID_CHARS
 
 
@@ -26,6 +27,8 @@ class Target(NamedTuple):
     running_since: float | None
     #: The endpoint of its node's anchor. Empty if none runs there.
     anchor: str
+    #: As in `ReplicaReading`.
+    slot: str
 
 
 def find_targets(
@@ -42,6 +45,7 @@ def find_targets(
             container=_container_id(task)[:SHORT_ID_CHARS],
             running_since=unix_time(task["UpdatedAt"]) if state_of(task) == "running" else None,
             anchor=anchors.get(node_id, ""),
+            slot=f"{task.get('Slot') or node_id}/{version_of({'TaskTemplate': task['Spec']})}",
         )
         for task in tasks
         if task.get("ServiceID") in names

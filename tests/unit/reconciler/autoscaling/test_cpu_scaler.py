@@ -27,6 +27,8 @@ class MeasuredSwarm(Swarm):
         self.start_burn_s = start_burn_s
         self.cpu_s = Counter()
         self.silent_nodes = set()
+        self.silent_slots = set()
+        self.version = 0
         self.is_meter_running = True
         #: The number of tasks for which the nodes have room.
         self.room = 100
@@ -44,9 +46,10 @@ class MeasuredSwarm(Swarm):
         age_s = self.now - task.state_since
         self.cpu_s[task.id] += 5 * (1 if age_s < self.start_burn_s else min(1, cores))
         node = "node1" if task.slot % 2 else "node2"
-        if node in self.silent_nodes:
-            return ReplicaReading(task.id, node, age_s, None, "its anchor doesn't respond")
-        return ReplicaReading(task.id, node, age_s, Sample(self.now, self.cpu_s[task.id], 1000))
+        reading = ReplicaReading(task.id, node, age_s, None, slot=f"{task.slot}/{self.version}")
+        if node in self.silent_nodes or task.slot in self.silent_slots:
+            return reading._replace(problem="its anchor doesn't respond")
+        return reading._replace(sample=Sample(self.now, self.cpu_s[task.id], 1000))
 
     @property
     def steps(self):
@@ -100,14 +103,40 @@ def test_it_at_most_doubles_or_grows_by_four_in_each_window():
 
 
 @pytest.mark.parametrize("nodes", [["node2"], ["node1", "node2"]])
-def test_an_unmeasured_node_is_named_and_forbids_a_scale_down(nodes):
+def test_an_unmeasured_node_is_named_and_counts_as_fully_used(nodes):
     swarm = MeasuredSwarm().use(2, 300)
     assert swarm.conditions == []
     swarm.silent_nodes = {*nodes}
     assert swarm.use(0, 500).counts == {"app": 4}
-    assert swarm.conditions == [f"CPU use unknown on {', '.join(nodes)}, so it doesn't scale down"]
+    assert swarm.conditions == [f"CPU use unknown on {', '.join(nodes)}, so it counts as full"]
     swarm.silent_nodes = set()
     assert swarm.use(0, 340).counts == {"app": 1}
+
+
+def test_one_unmeasured_replica_does_not_keep_the_whole_count_up():
+    swarm = MeasuredSwarm(Adoption(scale=ScalePolicy(cpu="0.6"))).use(3.6, 400)
+    assert swarm.counts == {"app": 6}
+    swarm.silent_slots = {1}
+    assert swarm.use(0, 400).counts == {"app": 2}, "one core needs two replicas"
+
+
+@pytest.mark.parametrize("lifetime_s", [15, 45])
+@pytest.mark.parametrize(("is_same_version", "count"), [(True, 2), (False, 1)])
+def test_restarts_have_no_warm_up_but_new_versions_do(lifetime_s, is_same_version, count):
+    swarm = MeasuredSwarm(Adoption(scale=ScalePolicy(cpu="50%", max=2)))
+    for number in range(180 // lifetime_s):
+        swarm.version = 0 if is_same_version else number
+        swarm.use(9, lifetime_s).tasks["app"] = []
+        swarm.run(2)
+    assert swarm.counts == {"app": count}
+
+
+def test_replicas_that_overload_has_ended_all_at_once_are_not_scaled_down():
+    swarm = MeasuredSwarm().use(2, 300)
+    swarm.tasks["app"] = []
+    swarm.stuck.add("app")
+    swarm.fields["app"] |= dict.fromkeys(("problem", "failing"), "replicas end: exit 137")
+    assert swarm.run(30).counts == {"app": 4}
 
 
 def test_the_measured_nodes_can_still_cause_a_scale_up():
