@@ -130,6 +130,7 @@ class ProxiedSwarm:
             template = current["Spec"]["TaskTemplate"]
             arguments["task_template"] = {
                 **template,
+                "ContainerSpec": {**template["ContainerSpec"], "Command": [*service.command]},
                 "ForceUpdate": template["ForceUpdate"] + force,
             }
             try:
@@ -147,6 +148,11 @@ class ProxiedSwarm:
         for service in self._api.services(filters={"label": _OWN_LABEL}):
             self._api.remove_service(service["ID"])
         until(lambda: not self._containers(_OWN_LABEL), "the removal of the services")
+
+    def replicas(self, service: Service) -> int:
+        return int(
+            self._api.inspect_service(service.name)["Spec"]["Mode"]["Replicated"]["Replicas"]
+        )
 
     def live_tasks(self, service: Service) -> dict[str, str]:
         """Return the state of each task that hasn't ended, by its ID."""

@@ -6,6 +6,9 @@ just before a `stop-first` update. Docker's grace period and Traefik's settings 
 
 The rows change one after the other. If they all did at once, the engines would starve the gateway
 of CPU time on a small machine, and Traefik would fail over to the tasks.
+
+Before them, a deploy of one replica replaces a service whose load needs four. The figure is the time for
+which its count is below four. The floor is the time until the deploy's first task is healthy.
 """
 
 from __future__ import annotations
@@ -35,6 +38,10 @@ LEAD_S = 6.0
 LONG_REQUESTS = 3
 #: Seconds from the start of the long requests to the update.
 LONG_LEAD_S = 1.0
+NEEDED_REPLICAS = 4
+#: Seconds by which the needed count may return later than the first healthy task.
+MAX_RESTORE_DELAY_S = 5.0
+_POLL_INTERVAL_S = 0.1
 
 #: By service, how many requests had each outcome of `slow_posts.py`.
 Outcomes = dict[str, Counter[str]]
@@ -94,6 +101,8 @@ class Case(NamedTuple):
 
 
 def measure(report: Report, swarm: ProxiedSwarm) -> None:
+    _deploy_under_load(report, swarm)
+    swarm.remove_services()
     adopted = [Case(row, server, is_adopted=True) for row in ROWS for server in SERVERS]
     cases = [*dict.fromkeys(each for case in adopted for each in (case.baseline, case))]
     services = [case.service for case in cases]
@@ -124,8 +133,43 @@ def measure(report: Report, swarm: ProxiedSwarm) -> None:
     report.add("requests that bypassed the gateway", bypassed, "requests", target=target)
 
 
+def _deploy_under_load(report: Report, swarm: ProxiedSwarm) -> None:
+    labels = {**ADOPTED, "funker.slots": "1", "funker.scale.max": str(NEEDED_REPLICAS)}
+    service = Service("deployed", labels, GRACEFUL_SERVER, health_interval_s=2)
+    swarm.create(service)
+    swarm.wait_for_routes(service)
+    with _requests(swarm, [service], "steady"):
+        swarm.wait_for_tasks(replace(service, replicas=NEEDED_REPLICAS))
+        old_tasks = set(swarm.live_tasks(service))
+        swarm.update(replace(service, command=(*GRACEFUL_SERVER, "--name=new")))
+        began = time.monotonic()
+        healthy_s = restored_s = 0.0
+
+        def is_over() -> bool:
+            nonlocal healthy_s, restored_s
+            time.sleep(_POLL_INTERVAL_S)
+            new = [state for id, state in swarm.live_tasks(service).items() if id not in old_tasks]
+            if "running" in new:
+                healthy_s = healthy_s or time.monotonic() - began
+            if swarm.replicas(service) == NEEDED_REPLICAS:
+                restored_s = restored_s or time.monotonic() - began
+            return new.count("running") == NEEDED_REPLICAS
+
+        until(is_over, "the new tasks")
+        running_s = time.monotonic() - began
+    report.add(
+        f"deploy of 1 replica while {NEEDED_REPLICAS} are needed: time below that count",
+        restored_s,
+        "s",
+        floor=healthy_s,
+        floor_is="the first new task is healthy",
+        target=at_most(healthy_s + MAX_RESTORE_DELAY_S, "the floor plus 5 s"),
+    )
+    report.add("that deploy: time until all new tasks are healthy", running_s, "s")
+
+
 def _change_under_steady_load(swarm: ProxiedSwarm, cases: Sequence[Case]) -> Outcomes:
-    with _requests(swarm, cases, "steady") as outcomes:
+    with _requests(swarm, [case.service for case in cases], "steady") as outcomes:
         time.sleep(LEAD_S)
         for row in ROWS:
             _change_all(swarm, [case for case in cases if case.row == row])
@@ -136,7 +180,9 @@ def _change_under_steady_load(swarm: ProxiedSwarm, cases: Sequence[Case]) -> Out
 
 def _change_during_long_requests(swarm: ProxiedSwarm, row: Row, cases: Sequence[Case]) -> Outcomes:
     own = [case for case in cases if case.row == row]
-    with _requests(swarm, own, "once", row.request_s, LONG_REQUESTS) as outcomes:
+    with _requests(
+        swarm, [case.service for case in own], "once", row.request_s, LONG_REQUESTS
+    ) as outcomes:
         time.sleep(LONG_LEAD_S)
         _change_all(swarm, own)
     return outcomes
@@ -144,11 +190,11 @@ def _change_during_long_requests(swarm: ProxiedSwarm, row: Row, cases: Sequence[
 
 @contextlib.contextmanager
 def _requests(
-    swarm: ProxiedSwarm, cases: Sequence[Case], mode: str, *arguments: object
+    swarm: ProxiedSwarm, services: Sequence[Service], mode: str, *arguments: object
 ) -> Iterator[Outcomes]:
     """Enter once `slow_posts.py` has begun. The outcomes are filled in at the end of the block."""
     marker = "/tmp/posting"
-    hosts = [case.service.name for case in cases]
+    hosts = [service.name for service in services]
     outcomes: Outcomes = {}
     with ThreadPoolExecutor(1) as pool:
         command = (mode, swarm.traefik_address, marker, *arguments, *hosts)
