@@ -20,6 +20,8 @@ FUNCTIONS = 20
 TURNS = 5
 #: The target for an unchanged project, as a multiple of the time of Docker's own command.
 MAX_RATIO = 1.5
+#: The target for `funker update`, in seconds beyond the time of `funker restart`.
+MAX_UPDATE_EXTRA_S = 1.0
 STACK = "bench-project"
 
 
@@ -32,6 +34,7 @@ def measure(report: Report, *, functions: int, turns: int) -> None:
         again = [project.funker("deploy") for _ in range(turns)]
         project.change("f0")
         one = project.funker("deploy")
+        _compare_update_with_restart(report, project, turns)
         stack = project.stack_file()
         project.funker("rm", "-y", *project.names)
         docker = ["docker", "stack", "deploy", "--detach=true", "-c", str(stack), STACK]
@@ -50,6 +53,22 @@ def measure(report: Report, *, functions: int, turns: int) -> None:
     finally:
         subprocess.run(["docker", "stack", "rm", STACK], check=False, capture_output=True)
         shutil.rmtree(directory)
+
+
+def _compare_update_with_restart(report: Report, project: Project, turns: int) -> None:
+    updates, restarts = [], []
+    for turn in range(turns):
+        updates.append(project.funker("update", "f0", "--env", f"TURN={turn}"))
+        restarts.append(project.funker("restart", "f0"))
+    floor = percentile(restarts, 50)
+    report.add(
+        "update of a variable, median",
+        percentile(updates, 50),
+        "s",
+        floor=floor,
+        floor_is="funker restart",
+        target=at_most(floor + MAX_UPDATE_EXTRA_S, f"{MAX_UPDATE_EXTRA_S:g} s longer"),
+    )
 
 
 class Project:

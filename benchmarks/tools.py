@@ -35,7 +35,7 @@ def measure(report: Report, *, calls: int) -> None:
         try:
             for name in ("add", "sandbox"):
                 origin = {"name": name, "source": str(EXAMPLES / name)}
-                function = read_function(origin, own, earlier={"isolation": "process"})
+                function = read_function(origin, own, flags={"isolation": "process"})
                 Deployer(backend).deploy(function)
             token = create_key(backend, "model", call=["*"], serve=[]).token
             compare(report, http.client.HTTPConnection("127.0.0.1", port), token, calls)

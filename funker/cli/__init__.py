@@ -23,15 +23,16 @@ selection         resolves names and directories to functions and their settings
 copy_prompt       asks what a copy gets of production, and writes its entry
 environment_guard refuses a name of production while FUNKER_ENVIRONMENT is set
 projects          finds the project and its deployed functions
-deploy_all        parallel deploys and dry runs of several functions
+deploying         sends the request of `deploy` and `update`, and prints its events
+fleet_client      requests to the admin API with `--key`
 sign_in           keys and codes that sign a browser in
 certificate       reads and verifies the operator's TLS certificate
 traefik_option    confirms and applies the changes of `up --traefik`
-canary_watch      follows canaries until they are promoted or rolled back
+canaries          the canaries of the functions that a command changes
 wake_progress     decides whether `funker wake` can return (pure)
 author            the author and git commit of a deploy
 examples          the example calls printed after a deploy
 foreground        temporary functions for `run`, `dev` and `replay`
 mcp_bridge        stdio-to-HTTP proxy for MCP clients
-parallel          a parallel map and merge over threads
+interleave        merges blocking iterators
 """

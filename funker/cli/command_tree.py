@@ -40,6 +40,7 @@ COMMAND_GROUPS = {
         "push": "build:push",
     },
     "Versions and scaling": {
+        "update": "update:update",
         "versions": "rollback:versions",
         "diff": "rollback:diff",
         "rollback": "rollback:rollback",

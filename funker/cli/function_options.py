@@ -9,14 +9,17 @@ from __future__ import annotations
 import functools
 import inspect
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Annotated, Any, Literal
+from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 from funker.cli import output
 from funker.cli.exit_codes import UsageError
 from funker.cli.options import setting_option
 from funker.spec.settings_table import SETTINGS, field_of
+
+if TYPE_CHECKING:
+    from funker.project.kept_options import Removals
 
 #: The Python type of an option, by the `unit` of its setting.
 _TYPES = {
@@ -71,6 +74,15 @@ class FunctionOptions:
         for name, value in given.items():
             variables[name] = with_values_as_text(value, exported_values_in(value, os.environ))
         return variables
+
+    def removals(self, unset: Sequence[str] | None) -> Removals:
+        """Return what these options and those of `--unset` remove. Raises `SpecError`."""
+        from funker.project.kept_options import Removals
+        from funker.project.setting_items import parse_unset
+
+        typed = {item.partition("=")[0] for item in self.values.get("env", ())}
+        from_files = self.variables.keys() - typed if self.env_files else None
+        return Removals([parse_unset(text) for text in unset or ()], from_files)
 
     @property
     def env_files(self) -> list[Path]:
@@ -128,11 +140,23 @@ class BuildOptions(FunctionOptions):
         ]
 
 
+class UpdateOptions(FunctionOptions):
+    """The function settings that need no build, for `funker update`."""
+
+    @staticmethod
+    def parameters() -> list[inspect.Parameter]:
+        return [
+            parameter
+            for parameter in FunctionOptions.parameters()
+            if SETTINGS[parameter.name].group != "Source and build"
+        ]
+
+
 def expand_options(command: Callable[..., None]) -> Callable[..., None]:
     """Replace a command's `FunctionOptions` or `ControllerOptions` parameter with its options."""
     # Compare the annotations as strings: evaluating them would slow down every command.
     annotations = inspect.get_annotations(command)
-    group_types = ("FunctionOptions", "BuildOptions", "ControllerOptions")
+    group_types = ("FunctionOptions", "BuildOptions", "UpdateOptions", "ControllerOptions")
     group_name = next((name for name, hint in annotations.items() if hint in group_types), None)
     if group_name is None:
         return command

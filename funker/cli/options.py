@@ -143,6 +143,42 @@ UrlCheck = Annotated[
         show_default=False,
     ),
 ]
+DryRun = Annotated[
+    bool,
+    typer.Option(
+        "--dry-run",
+        help="Show what would change, and exit with status 3 if anything would. Still builds "
+        "images.",
+        rich_help_panel="Rollout",
+    ),
+]
+Check = Annotated[
+    list[str] | None,
+    typer.Option(
+        metavar="CALL",
+        help="Smoke test: a call that a new version must pass before it gets traffic, such "
+        "as 'x=1 y=2 => 3'.",
+        rich_help_panel="Rollout",
+    ),
+]
+Canary = Annotated[
+    str | None,
+    typer.Option(
+        metavar="SHARE",
+        help="Canary deploy: send this fraction of calls to the new version, such as 10%. It "
+        "is promoted if it does well, and removed if its share of errors or of 4xx responses "
+        "is higher than the current version's.",
+        rich_help_panel="Rollout",
+    ),
+]
+Unset = Annotated[
+    list[str] | None,
+    typer.Option(
+        metavar="OPTION[=NAME]",
+        help="Remove an option that the function has, such as timeout, env=NAME or mount=/data.",
+        rich_help_panel="Rollout",
+    ),
+]
 Message = Annotated[
     str | None,
     typer.Option(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -13,7 +14,7 @@ from funker.protocol.errors import FunctionNotFound
 
 if TYPE_CHECKING:
     from funker.cli.session import Session
-    from funker.project.reader import Project
+    from funker.project.reader import Keep, Project
     from funker.spec import FunctionSpec
 
 
@@ -23,27 +24,29 @@ def project_of(
     arguments: Sequence[str] = (),
     flags: Mapping[str, Any] | None = None,
     *,
+    keep: Keep | None = None,
     warn: Callable[[str], object] = output.warn,
 ) -> tuple[Project, tuple[str, ...]] | None:
     """Return the project and the function names that `arguments` select. No names means all.
 
     Without `file`, the project is searched from the current directory. Return None if there is no
-    project, or if the arguments name a source instead. `flags` apply to every function. Raises
-    `FileError`.
+    project, or if the arguments name a source instead. `flags` and `keep` apply to the selected
+    functions. Raises `FileError`.
     """
     from funker.project import reader
 
     path = file or reader.find(Path())
     if path is None:
         return None
-    project = reader.read_project(
-        path, os.environ, environment=environment or "", flags=flags or {}
-    )
+    read = partial(reader.read_project, path, os.environ, environment=environment or "")
+    project = read() if arguments else read(flags=flags, keep=keep)
     names = project.names_of(arguments)
     if file is None and arguments and names is None:
         if not is_source(arguments[0]):
             project.select(tuple(arguments))  # raises for the unknown name
         return None
+    if names and (flags or keep):
+        project = read(flags=flags, keep=keep, selected=names)
     for warning in project.warnings:
         warn(warning)
     return project, tuple(arguments) if names is None else names
@@ -133,7 +136,7 @@ def _deployed_from_file(
         raise UsageError(problem, hint="Name the functions to remove: `funker rm NAME...`.")
     session.prefer_context(project.context)
     deployed = session.backend().deployed().items()
-    return {name: spec for name, spec in deployed if project.owns(spec)}, project.suffix
+    return {name: spec for name, spec in deployed if project.scope.owns(spec)}, project.suffix
 
 
 def is_source(text: str) -> bool:

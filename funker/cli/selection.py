@@ -28,7 +28,8 @@ from funker.protocol.errors import FunkerError
 
 if TYPE_CHECKING:
     from funker.project.detection.app import App
-    from funker.project.reader import DesiredFunction, Project
+    from funker.project.kept_options import Previous, Removals
+    from funker.project.reader import DesiredFunction, Keep, Project
 
 
 class Request(NamedTuple):
@@ -70,13 +71,6 @@ class Selection(NamedTuple):
         others = self.project.functions if self.project else ()
         return [function.name for function in others if function.key not in keys]
 
-    @property
-    def workers(self) -> dict[str, bool]:
-        """Whether each worker of the project is selected, by its name."""
-        declared = self.project.functions if self.project else ()
-        left_out = {*self.left_out}
-        return {each.name: each.name not in left_out for each in declared if each.config.worker}
-
     def only(self) -> DesiredFunction:
         """Return the function, for commands that take one. Raises `UsageError` for several."""
         if len(self.functions) != 1 and not self.findings:  # the others are a Procfile's workers
@@ -92,7 +86,7 @@ def select_functions(
     project_flag: str = "",
     may_ask: bool = True,
     needs_variables: bool = True,
-    kept: Callable[[str], Mapping[str, Any]] | None = None,
+    keep: Keep | None = None,
     warn: Callable[[str], object] = output.warn,
     note: Callable[[str], object] = output.note,
 ) -> Selection:
@@ -100,8 +94,8 @@ def select_functions(
 
     `--file` and `--environment` may come from variables that were set for `deploy`. So unless
     `is_strict` is set, those variables only cause a warning for a source outside of the project.
-    `project_flag` names an option that is an error without a project. `kept` returns a single
-    function's earlier settings, given its name. With `may_ask`, a terminal is asked for what an
+    `project_flag` names an option that is an error without a project. `keep` is for a deploy, which
+    keeps earlier options. With `may_ask`, a terminal is asked for what an
     environment's entry lacks. Without `needs_variables`, the caller refuses unset variables.
 
     From here on, messages mask the functions' values that came from variables.
@@ -111,7 +105,7 @@ def select_functions(
     from funker.spec.parse.masking import hidden
 
     request = request._replace(flags=origins.marked_flags(request.flags, os.environ))
-    select = partial(_select, request, kept, warn, is_strict=is_strict, project_flag=project_flag)
+    select = partial(_select, request, keep, warn, is_strict=is_strict, project_flag=project_flag)
     selection = with_complete_entries(select, may_ask=may_ask)
     if needs_variables:
         require_variables(selection.functions)
@@ -139,22 +133,28 @@ def with_complete_entries(select: Callable[[], Selection], *, may_ask: bool) -> 
 
 def _select(
     request: Request,
-    kept: Callable[[str], Mapping[str, Any]] | None,
+    keep: Keep | None,
     warn: Callable[[str], object],
     *,
     is_strict: bool,
     project_flag: str,
 ) -> Selection:
-    if not request.image and (selection := _from_project(request, warn, is_strict=is_strict)):
+    if not request.image and (selection := _from_project(request, keep, warn, is_strict=is_strict)):
         return _renamed(selection, request.name)
     if project_flag:
         raise no_project_error(project_flag)
-    selection = _single_source(request, kept, warn)
+    selection = _single_source(request, keep, warn)
     if request.prune and selection.project is None:
         raise no_project_error("--prune")
     if request.environment:
         if request.environment != os.environ.get("FUNKER_ENVIRONMENT"):
             raise no_project_error("--environment")
+        if is_strict:
+            raise UsageError(
+                f"FUNKER_ENVIRONMENT is {request.environment}, but no project has this function, "
+                "so it would be deployed outside of that environment",
+                hint="Add it to funker.yaml, or unset the variable.",
+            )
         warn(f"the environment {request.environment} has no effect: no project has this function")
     return selection
 
@@ -181,12 +181,14 @@ def image_basename(reference: str) -> str:
 
 
 def _from_project(
-    request: Request, warn: Callable[[str], object], *, is_strict: bool = True
+    request: Request, keep: Keep | None, warn: Callable[[str], object], *, is_strict: bool = True
 ) -> Selection | None:
     arguments = request.arguments
-    found = project_of(request.file, request.environment, arguments, request.flags, warn=warn)
+    found = project_of(
+        request.file, request.environment, arguments, request.flags, keep=keep, warn=warn
+    )
     if found is None:
-        return _from_other_project(request, warn) if len(arguments) == 1 else None
+        return _from_other_project(request, keep, warn) if len(arguments) == 1 else None
     project, names = found
     is_optional = not is_strict and request.file == Path(os.environ.get("FUNKER_FILE", ""))
     if is_optional and project.names_of(arguments) is None and is_source(arguments[0]):
@@ -201,7 +203,9 @@ def _from_project(
     return Selection(functions, project, is_named=bool(names))
 
 
-def _from_other_project(request: Request, warn: Callable[[str], object]) -> Selection | None:
+def _from_other_project(
+    request: Request, keep: Keep | None, warn: Callable[[str], object]
+) -> Selection | None:
     """Select from the project that has the directory which the argument names, if there is one."""
     from funker.images.source.git import default_name
     from funker.project import discovery, reader
@@ -214,13 +218,13 @@ def _from_other_project(request: Request, warn: Callable[[str], object]) -> Sele
     in_project = request._replace(file=file)
     is_root = file.parent.samefile(source)
     if is_root and not discovery.is_function(Path(source), request.flags):
-        return _from_project(in_project._replace(arguments=()), warn)
+        return _from_project(in_project._replace(arguments=()), keep, warn)
     project = reader.read_project(file, os.environ, environment=request.environment or "")
     if not (names := project.names_of([os.path.abspath(source)])):  # noqa: PTH100
         return None
     if is_root and (name := default_name(source) + project.suffix) in names:
         names = (name,)
-    return _from_project(in_project._replace(arguments=names), warn)
+    return _from_project(in_project._replace(arguments=names), keep, warn)
 
 
 def _warn_of_unused_settings(file: Path, warn: Callable[[str], object]) -> None:
@@ -254,29 +258,39 @@ def _renamed(selection: Selection, name: str | None) -> Selection:
 
 def _single_source(
     request: Request,
-    kept: Callable[[str], Mapping[str, Any]] | None,
+    keep: Keep | None,
     warn: Callable[[str], object],
 ) -> Selection:
     """Select the function of an image or a source, and the workers of its Procfile."""
     from funker.project.detection.functions import WEB_SERVER_FIELDS, describe, functions_of
+    from funker.project.kept_options import NO_REMOVALS, Previous
     from funker.project.reader import Project, read_function
     from funker.spec.parse.build_options import SOURCE_FIELDS
 
     origin = _image_origin(request, request.image) if request.image else _source_origin(request)
-    earlier = kept(origin["name"]) if kept else {}
-    if request.image:
-        earlier = {field: value for field, value in earlier.items() if field not in SOURCE_FIELDS}
-    read = partial(read_function, environ=os.environ, flags=request.flags, earlier=earlier)
+    previous = keep.read([origin["name"]], "", "").get(origin["name"], Previous()) if keep else None
+    if previous and request.image:
+        previous = previous.without((*SOURCE_FIELDS, "static", "static_fallback"))
+    removals = keep.removals if keep else NO_REMOVALS
+    read = partial(read_function, environ=os.environ, flags=request.flags, removals=removals)
+    earlier = _kept_fields(origin, previous, removals)
     app = _app_of(origin["source"], {**earlier, **request.flags}) if "source" in origin else None
     if "source" in origin and "command" not in {**earlier, **request.flags}:
         _warn_of_other_platforms(origin["source"], warn)
     if app is None or app.is_optional:
-        return Selection((read(origin, warn=warn),))
+        return Selection((read(origin, previous=previous, warn=warn),))
     (name, settings), *workers = functions_of(origin["name"], app).items()
+    # A new worker starts with the options of its app.
+    own = keep.read([worker for worker, _ in workers], "", "") if keep and workers else {}
     functions = (
-        read(origin, detected=settings, warn=warn),
+        read(origin, previous=previous, detected=settings, warn=warn),
         *(
-            read(origin | {"name": worker}, detected=detected, ignored=WEB_SERVER_FIELDS)
+            read(
+                origin | {"name": worker},
+                previous=own.get(worker, previous),
+                detected=detected,
+                ignored=WEB_SERVER_FIELDS,
+            )
             for worker, detected in workers
         ),
     )
@@ -287,6 +301,19 @@ def _single_source(
         Project(procfile, "", "", "", "", (), functions, ()) if workers or request.prune else None
     )
     return Selection(functions, project, findings="\n".join(describe(name, app)))
+
+
+def _kept_fields(
+    origin: Mapping[str, str], previous: Previous | None, removals: Removals
+) -> Mapping[str, Any]:
+    """Return the earlier settings that detection has to respect, such as a `command`."""
+    from funker.project import kept_options
+    from funker.project.reader import function_settings_file
+
+    if previous is None or "source" not in origin:
+        return {}
+    file: Mapping[str, Any] | None = {} if function_settings_file(origin["source"]) else None
+    return kept_options.decide({}, previous, flags={}, removals=removals, file=file).settings
 
 
 def _warn_of_other_platforms(source: str, warn: Callable[[str], object]) -> None:

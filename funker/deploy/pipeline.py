@@ -17,7 +17,7 @@ from funker.images.source import git
 from funker.images.source.handler_arguments import signature_of
 from funker.images.source.reader import Source
 from funker.progress_log import report_progress, report_warning
-from funker.spec import FunctionConfig, FunctionSpec, SpecError, startup_hints
+from funker.spec import FunctionConfig, FunctionSpec, SpecError, build_variables, startup_hints
 from funker.spec.environments import temporary_owner
 from funker.spec.labels import UNPUSHED_LABEL
 from funker.spec.parse.build_options import SOURCE_FIELDS, BuildOptions, parse_build_secret
@@ -85,6 +85,7 @@ def build_spec(
         require_no_build_settings(config)
     else:
         config = config.changed(triggers=config.triggers.with_subscriptions(source.subscriptions()))
+        config = config.changed(labels=config.labels | build_variables.label(config))
         source = replace(source, is_for_development=bool(temporary_owner(config.labels)))
     if config.worker:
         config = _without_calls(config)

@@ -39,11 +39,16 @@ from funker.spec.content import (
 class ProjectSecrets:
     """The secrets of one deploy. `deployed` are the functions as they were before it."""
 
-    def __init__(self, backend: DeployBackend, deployed: Mapping[str, FunctionSpec]) -> None:
+    def __init__(
+        self,
+        backend: DeployBackend,
+        deployed: Mapping[str, FunctionSpec],
+        functions: Collection[str],
+    ) -> None:
         self._backend = backend
         self._deployed = deployed
         #: The project's functions. Without any, no secret is replaced.
-        self.functions: Collection[str] = ()
+        self._functions = functions
         #: The new values, by the names of their secrets.
         self.changed: dict[str, bytes] = {}
         self._staged_names: set[str] = set()
@@ -54,7 +59,7 @@ class ProjectSecrets:
         """Like `ContentStore.store_content`, but a changed secret of the project is staged."""
         if kind == "secret" and len(base_name) > MAX_SECRET_BASE_CHARS:
             base_name = item_name(base_name, "", max_chars=MAX_SECRET_BASE_CHARS)
-        secret = self._own_secret(base_name) if kind == "secret" and self.functions else None
+        secret = self._own_secret(base_name) if kind == "secret" and self._functions else None
         if secret is None:
             return self._backend.store_content(kind, base_name, content, create=create)
         if is_digest_of(secret.digest, content):
@@ -100,7 +105,7 @@ class ProjectSecrets:
         own = {
             name: spec
             for name, spec in self._deployed.items()
-            if main_function(name, spec.labels) in self.functions
+            if main_function(name, spec.labels) in self._functions
         }
         foreign = _secret_names([spec for name, spec in self._deployed.items() if name not in own])
         secrets = [

@@ -9,12 +9,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from funker.project import last_applied
 from funker.spec import FunctionSpec, Secret
-from funker.spec.access import FIELDS as ACCESS_FIELDS
 from funker.spec.access import Access, Exposure, options_of
 from funker.spec.content import without_staged_secrets
-from funker.spec.export import export_settings
 from funker.spec.versions import Version
 from funker.util.redaction import is_credential_name, passwords_in
 
@@ -43,16 +40,8 @@ def describe_withheld(withheld: list[Exposure]) -> list[str]:
 
 
 def with_access_limit(spec: FunctionSpec, limit: Access) -> FunctionSpec:
-    """Return the spec without what `limit` forbids, also in the options that `--keep` keeps."""
-    limited = Access.of(spec).limited_to(limit).applied_to(spec)
-    changed = {
-        field: getattr(limited, field)
-        for field in ACCESS_FIELDS
-        if getattr(limited, field) != getattr(spec, field)
-    }
-    if not changed:
-        return spec
-    return limited.changed(labels=last_applied.updated(spec.labels, changed))
+    """Return the spec without what `limit` forbids."""
+    return Access.of(spec).limited_to(limit).applied_to(spec)
 
 
 def _with_current_credentials(spec: FunctionSpec, history: Sequence[Version]) -> FunctionSpec:
@@ -70,13 +59,10 @@ def _with_current_credentials(spec: FunctionSpec, history: Sequence[Version]) ->
             values[name] = new
     if values == _values(spec):
         return spec
-    result = spec.changed(
+    return spec.changed(
         env={name: value for name, value in values.items() if isinstance(value, str)},
         secrets=[value for value in values.values() if isinstance(value, Secret)],
     )
-    # Otherwise `deploy --keep` would attach the replaced secrets again.
-    kept = {"secrets": export_settings(result).get("secrets"), "env": dict.fromkeys(result.env)}
-    return result.changed(labels=last_applied.updated(result.labels, kept))
 
 
 def _values(spec: FunctionSpec) -> dict[str, Secret | str]:

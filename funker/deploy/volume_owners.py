@@ -6,14 +6,15 @@ from collections.abc import Collection, Mapping
 
 from funker.backends.errors import NameTaken
 from funker.deploy.ownership import Owner, owner_of
-from funker.project.reader import DesiredFunction, Project
+from funker.project.reader import DesiredFunction
+from funker.project.scope import ProjectScope
 from funker.spec import FunctionSpec
 from funker.spec.environments import PROJECT_LABEL, temporary_owner
 from funker.spec.function import FunctionSettings
 
 
 def require_own_volumes(
-    project: Project,
+    project: ProjectScope,
     functions: Collection[DesiredFunction],
     deployed: Mapping[str, FunctionSpec],
     claims: Mapping[str, str],
@@ -26,7 +27,7 @@ def require_own_volumes(
     for name, spec in deployed.items():
         for volume in () if temporary_owner(spec.labels) else _volumes(spec):
             users.setdefault(volume, {})[name] = owner_of(spec.labels)
-    names = {function.name for function in project.functions}
+    names = project.owners.keys()
     for function in functions:
         claimant = owner_of({**function.config.labels, PROJECT_LABEL: function.project})
         volumes = _volumes(function.config)
@@ -55,7 +56,7 @@ def require_own_volumes(
                 )
 
 
-def volumes_to_claim(project: Project, functions: Collection[DesiredFunction]) -> set[str]:
+def volumes_to_claim(project: ProjectScope, functions: Collection[DesiredFunction]) -> set[str]:
     """Return the volumes that become the project's, unless they have one. It needs a name."""
     mounted = {volume for function in functions for volume in _volumes(function.config)}
     return mounted.difference(project.external_volumes) if project.name else set()

@@ -8,9 +8,12 @@ copies               what `dev`, `run`, previews and environments get of product
 copy_entries         the entries that such copies lack, and the refusal that prints them
 preview_settings     the defaults of preview environments
 contents             secrets and configs whose content is in the project
-last_applied         the options of a function's last deploy
-lost_options         which of these options a deploy drops
-origins              which settings came from options, or from variables and are masked in output
+scope                what a deploy needs to know of a whole project
+built                describes an image that a client with a key has built
+last_applied         the settings of a function's last deploy
+kept_options         which of these settings its next deploy keeps
+setting_items        the items of settings that a deploy can name one by one
+origins              which settings came from variables, and are masked in output
 deploy_order         which functions wait for the release command of another
 file_schema          the JSON Schema of the file
 stack_files          reads Docker's stack files, for `funker adopt`

@@ -14,7 +14,6 @@ import contextlib
 from collections.abc import Collection, Iterator, Sequence
 from typing import Any, NamedTuple
 
-from funker.project.last_applied import without_replaced_variables
 from funker.project.merge import ITEM_TYPES, Fields, merged
 from funker.protocol.key_permissions import covers, preview_grants
 from funker.spec import Config, FunctionConfig, Mount, Network, Secret, SpecError
@@ -97,8 +96,25 @@ def overridden(settings: Fields, overrides: Sequence[Fields]) -> dict[str, Any]:
     """Merge the settings. A variable replaces a secret that sets it, and the other way round."""
     result = dict(settings)
     for override in overrides:
-        result = merged(without_replaced_variables(result, override), override)
+        result = merged(_without_replaced_variables(result, override), override)
     return result
+
+
+def _without_replaced_variables(before: Fields, override: Fields) -> dict[str, Any]:
+    """Drop the `env` entries and secrets whose variable the override sets in either way."""
+    names = {*(override.get("env") or ()), *(name for _, name in _secret_variables(override))}
+    replaced = [item for item, name in _secret_variables(before) if name in names]
+    kept = dict(before)
+    if env := before.get("env"):
+        kept["env"] = {name: value for name, value in env.items() if name not in names}
+    if replaced:
+        kept["secrets"] = [item for item in before["secrets"] if item not in replaced]
+    return {name: value for name, value in kept.items() if value or value == before[name]}
+
+
+def _secret_variables(settings: Fields) -> list[tuple[Any, str]]:
+    secrets = _attachments(settings, "secrets")
+    return [(item, secret.target) for item, secret in secrets if secret.is_variable]
 
 
 def resources_of(settings: Fields) -> Iterator[Resource]:

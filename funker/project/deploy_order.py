@@ -33,4 +33,6 @@ def _changed_workers(function: DesiredFunction, functions: Sequence[DesiredFunct
 
 
 def _code_of(function: DesiredFunction) -> tuple[str | None, str | None]:
+    if function.built and function.built.source:
+        return function.built.source, None
     return function.config.source, function.config.image

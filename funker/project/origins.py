@@ -5,8 +5,7 @@ the label vouches for their current value. So they are hidden after `docker serv
 versions without the label.
 
 The label is JSON: its `format`, the paths of the settings from `variables`, and a digest of each of
-the `literals`. It has no digest of a hidden value, which could be guessed from it. For a
-project's function, `flags` has the paths of the settings that came from options instead of files.
+the `literals`. It has no digest of a hidden value, which could be guessed from it.
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ from typing import Any
 from funker.project import last_applied
 from funker.project.merge import Fields
 from funker.spec.export import export_settings, leaves
-from funker.spec.function import FunctionSettings, FunctionSpec
+from funker.spec.function import FunctionSettings
 from funker.spec.parse.build_options import ARGS_FIELD, parse_build_arg
 from funker.spec.parse.masking import (
     NAMING_FIELDS,
@@ -46,10 +45,6 @@ _FREE_TEXT_FIELDS = (
     "checks",
     ARGS_FIELD,
 )
-#: The entry with the hidden paths, among the settings of a deploy with a key.
-_HIDDEN_PATHS = "hidden_paths"
-#: The entry with the paths of the settings from options, if the function is in a project's file.
-_FLAG_PATHS = "flag_paths"
 _DIGEST_CHARS = 12
 _has_login = re.compile(r"://[^/]*@").search
 
@@ -70,9 +65,7 @@ def marked_flags(flags: Fields, environ: Mapping[str, str]) -> dict[str, Any]:
     return _changed(flags, _free_text_paths(flags), mark)
 
 
-def label(
-    settings: Fields, function: FunctionSettings, flags: Fields | None = None
-) -> dict[str, str]:
+def label(settings: Fields, function: FunctionSettings) -> dict[str, str]:
     """Return the label for a function with these marked settings, if there is anything to say."""
     settings = last_applied.recorded_settings(settings)
     variables = _marked_paths(settings)
@@ -81,33 +74,17 @@ def label(
         _digest(path, values[path]) for path in _free_text_paths(settings) if path not in variables
     ]
     fields = {"format": _FORMAT, "variables": variables, "literals": sorted(literals)}
-    if paths := _recorded_paths(flags or {}):
-        fields["flags"] = paths
-    is_needed = variables or literals or paths
-    return {LABEL: json.dumps(fields, separators=(",", ":"))} if is_needed else {}
+    return {LABEL: json.dumps(fields, separators=(",", ":"))} if variables or literals else {}
 
 
-def flag_paths(spec: FunctionSpec) -> set[str]:
-    """Return the paths of the settings that the last deploy of a project took from options."""
-    try:
-        return {*json.loads(spec.labels[LABEL])["flags"]}
-    except KeyError, ValueError, TypeError:
-        return set()
-
-
-def marked(settings: Fields, spec: FunctionSpec) -> dict[str, Any]:
+def marked(settings: Fields, spec: FunctionSettings) -> dict[str, Any]:
     """Mark the hidden texts in the settings of a deployed function."""
     variables, literals = _read(spec.labels)
     values = _values(settings, spec)
     unknown = [
         path for path in _free_text_paths(settings) if _digest(path, values[path]) not in literals
     ]
-    return _with_marks(settings, {*variables, *unknown})
-
-
-def last_settings(spec: FunctionSpec) -> dict[str, Any]:
-    """Return the marked settings of the function's last deploy, as far as they are known."""
-    return marked(last_applied.read(spec.labels, spec.env), spec)
+    return with_marks(settings, {*variables, *unknown})
 
 
 def values_to_hide(settings: Fields, name: str, environ: Mapping[str, str]) -> list[str]:
@@ -120,29 +97,22 @@ def values_to_hide(settings: Fields, name: str, environ: Mapping[str, str]) -> l
     return distinct_parts(values, name=name)
 
 
-def to_request(settings: Fields, flags: Fields | None = None) -> dict[str, Any]:
-    """Return the settings for a deploy with a key. JSON has no marks, so their paths are added."""
-    request = {**map_texts(settings, str), _HIDDEN_PATHS: _marked_paths(settings)}
-    return request if flags is None else request | {_FLAG_PATHS: _recorded_paths(flags)}
+def without_marks(settings: Fields) -> tuple[dict[str, Any], list[str]]:
+    """Return the settings and the paths of their marked texts, because JSON has no marks."""
+    return map_texts(settings, str), _marked_paths(settings)
 
 
-def from_request(settings: Fields) -> dict[str, Any]:
-    """Undo `to_request`. Other clients send no paths, so the origins of their texts are unknown."""
-    others = dict(settings)
-    others.pop(_FLAG_PATHS, None)
-    paths = others.pop(_HIDDEN_PATHS, None)
-    return _with_marks(others, paths if isinstance(paths, list) else _free_text_paths(others))
+def with_marks(settings: Fields, paths: Collection[str]) -> dict[str, Any]:
+    """Undo `without_marks`."""
+    return _changed(settings, paths, lambda _, text: hidden(text))
 
 
-def flags_of_request(settings: Fields) -> dict[str, Any] | None:
-    """Return the `flags` of `to_request` by path, without their values."""
-    paths = settings.get(_FLAG_PATHS)
-    return dict.fromkeys(map(str, paths), True) if isinstance(paths, list) else None
-
-
-def _recorded_paths(flags: Fields) -> list[str]:
-    recorded = last_applied.without_machine_defaults(last_applied.recorded_settings(flags))
-    return sorted(path for path, _ in leaves(recorded))
+def recorded_flags(labels: Mapping[str, str]) -> list[str] | None:
+    """Return the paths of a project's settings from options, as stored up to release 0.4.0."""
+    try:
+        return [*json.loads(labels[LABEL])["flags"]]
+    except KeyError, ValueError, TypeError:
+        return None
 
 
 def _read(labels: Mapping[str, str]) -> tuple[set[str], set[str]]:
@@ -164,6 +134,8 @@ def _values(settings: Fields, function: FunctionSettings) -> dict[str, Any]:
 
 
 def _digest(path: str, value: Any) -> str:
+    if path == "mounts" and isinstance(value, list):  # a swarm has them in an order of its own
+        value = sorted(value, key=repr)
     text = json.dumps([path, value], sort_keys=True, default=str)
     return hashlib.sha256(text.encode()).hexdigest()[:_DIGEST_CHARS]
 
@@ -179,10 +151,6 @@ def _marked_paths(settings: Fields) -> list[str]:
         for path, value in leaves(settings)
         if path not in NAMING_FIELDS and [*hidden_values(value)]
     )
-
-
-def _with_marks(settings: Fields, paths: Collection[str]) -> dict[str, Any]:
-    return _changed(settings, paths, lambda _, text: hidden(text))
 
 
 def _changed(

@@ -33,12 +33,15 @@ from typing import Annotated, Any, Literal, NamedTuple
 from pydantic import BeforeValidator, Field
 
 from funker.images.source.address import is_git
-from funker.project import copies, preview_settings
+from funker.project import copies, kept_options, preview_settings
 from funker.project.build_settings import COMPOSE_HINT, all_build_secrets, build_settings
+from funker.project.built import Built
 from funker.project.contents import Content, check_commands, contents_of
 from funker.project.copy_entries import DEV, Omission
-from funker.project.last_applied import merge_with_previous
+from funker.project.kept_options import NO_REMOVALS, Outcome, Previous, Removals
 from funker.project.merge import ITEM_TYPES, Fields, merged, parse_item
+from funker.project.scope import ProjectScope
+from funker.project.setting_items import Item
 from funker.project.yaml_document import Document, FileError, Path_
 from funker.protocol.errors import FunkerError
 from funker.spec import (
@@ -53,7 +56,7 @@ from funker.spec import (
     previews,
 )
 from funker.spec.attachments import Value, suggest_setting
-from funker.spec.environments import EnvironmentLabel, is_in_environment
+from funker.spec.environments import EnvironmentLabel
 from funker.spec.export import with_implied_defaults
 from funker.spec.labels import is_internal_label
 from funker.spec.parse.build_options import SECRETS_FIELD
@@ -138,6 +141,15 @@ class DevTarget(NamedTuple):
     names: Collection[str] | None
 
 
+class Keep(NamedTuple):
+    """How a deploy gets the settings that it keeps. See `kept_options`."""
+
+    #: Returns the deployed ones of the named functions. It also gets the project's Docker context
+    #: and the full name of a preview, which may be empty.
+    read: Callable[[Sequence[str], str, str], Mapping[str, Previous]]
+    removals: Removals = NO_REMOVALS
+
+
 class DesiredFunction(NamedTuple):
     """A function to deploy."""
 
@@ -155,11 +167,19 @@ class DesiredFunction(NamedTuple):
     locate: Callable[[SpecError], FunkerError] = lambda error: error
     #: The build secrets of the whole project, whose files no function's source may include.
     project_secrets: tuple[str, ...] = ()
-    #: Those of the `settings` that come from options. None outside of a project's file.
-    flags: Fields | None = None
+    #: Whether the function is in a project's file.
+    is_in_file: bool = False
+    #: The keys of the `settings` that options have set, in this deploy or an earlier one.
+    options: Collection[str] = ()
+    #: The `settings` that are kept from earlier deploys.
+    kept: Sequence[Item] = ()
     dev_sections: _DevSections | None = None
     #: The resources of production that the entry of this copy doesn't name. `config` lacks them.
     omissions: tuple[Omission, ...] = ()
+    #: Set if a client with a key has built the image in `config`.
+    built: Built | None = None
+    #: Set for an update, which keeps this version's image.
+    running: FunctionSpec | None = None
 
     def for_dev(self, target: DevTarget, warn: Callable[[str], object]) -> DesiredFunction:
         """Return the copy for `dev` or `run`. Raises `FileError` or `SpecError`."""
@@ -192,19 +212,17 @@ class Project(NamedTuple):
     def is_preview(self) -> bool:
         return bool(self.environment and self.environment.branch)
 
-    def owns(self, function: FunctionSpec) -> bool:
-        """Whether the function belongs to the project, in this environment.
-
-        An unnamed project owns the functions that its file lists.
-        """
-        names = {declared.key for declared in self.functions} | {*self.shared}
-        if self.label:
-            return is_in_environment(function.name, function.labels, self.label, self.suffix, names)
-        return any(
-            is_in_environment(function.name, function.labels, label, self.suffix, names)
-            for declared in self.functions
-            if declared.name == function.name
-            for label in (declared.project, "")  # no label up to release 0.2.0-3
+    @property
+    def scope(self) -> ProjectScope:
+        return ProjectScope(
+            path=str(self.path),
+            name=self.name,
+            label=self.label,
+            suffix=self.suffix,
+            shared=self.shared,
+            keys=tuple(function.key for function in self.functions),
+            owners={function.name: function.project for function in self.functions},
+            external_volumes=self.external_volumes,
         )
 
     def names_of(self, words: Sequence[str]) -> tuple[str, ...] | None:
@@ -276,16 +294,17 @@ def read_function(
     environ: Mapping[str, str],
     *,
     flags: Fields | None = None,
-    earlier: Fields | None = None,
+    previous: Previous | None = None,
+    removals: Removals = NO_REMOVALS,
     detected: Fields | None = None,
     ignored: Collection[str] = (),
     warn: Callable[[str], object] = str,
 ) -> DesiredFunction:
     """Read a function outside of a project. `origin` has its `name`, and its `source` or `image`.
 
-    Later settings win: `detected` ones, `earlier` ones to keep, the file in the source's directory,
-    and `flags`. Of all but the first, the `ignored` fields are left out. Raises `FileError`,
-    `TextError` or `SpecError`.
+    Later settings win: `detected` ones, those that a deploy keeps of the `previous` ones, the file
+    in the source's directory, and `flags`. Of all but the first, the `ignored` fields are left
+    out. Raises `FileError`, `TextError` or `SpecError`.
     """
     flags = flags or {}
     layers: list[_Layer] = []
@@ -297,20 +316,47 @@ def read_function(
         own = layers[0].settings(variables)
         for warning in document.warnings:
             warn(warning)
-    settings = merged(own, flags)
-    if earlier:
-        settings = merge_with_previous(earlier, settings)
-    settings = {name: value for name, value in settings.items() if name not in ignored}
-    # Detected settings aren't recorded with the others, so that `--keep` detects them again.
+    outcome = Outcome(merged(own, flags))
+    if previous is not None:
+        applicable = {name: value for name, value in flags.items() if name not in ignored}
+        outcome = _with_kept(
+            outcome.settings,
+            previous.without(ignored),
+            applicable,
+            removals,
+            own if layers else None,
+        )
+        kept_options.require_decided_access(origin["name"], outcome)
+    settings = {name: value for name, value in outcome.settings.items() if name not in ignored}
+    # Detected settings aren't recorded with the others, so that the next deploy detects them again.
     fields = {**(detected or {}), **settings, **origin}
     del fields["name"]
     # Errors about anything that the file doesn't set name the option instead.
     not_in_file = {name: value for name, value in {**fields, **origin}.items() if name not in own}
-    config = _validated_config(origin["name"], fields, layers, {**not_in_file, **flags})
+    config = _validated_config(origin["name"], fields, layers, {**not_in_file, **flags}, outcome)
     locate = partial(_located, layers, {**not_in_file, **flags})
     check_commands(config, settings, {}, variables, locate=locate)
     dev = _DevSections(layers, fields, flags, environ, copies.volumes_of(own), ignored)
-    return DesiredFunction(config.name, config, settings, locate=locate, dev_sections=dev)
+    return DesiredFunction(
+        config.name,
+        config,
+        settings,
+        locate=locate,
+        options=outcome.options,
+        kept=outcome.kept,
+        dev_sections=dev,
+    )
+
+
+def _with_kept(
+    settings: Fields,
+    previous: Previous,
+    flags: Fields,
+    removals: Removals,
+    file: Fields | None,
+) -> Outcome:
+    settings = kept_options.with_attachments_of(file or {}, settings)
+    return kept_options.decide(settings, previous, flags=flags, removals=removals, file=file)
 
 
 def own_fields(source: str, environ: Mapping[str, str]) -> Fields:
@@ -328,11 +374,18 @@ def function_settings_file(source: str) -> Path | None:
 
 
 def read_project(
-    path: Path, environ: Mapping[str, str], *, environment: str = "", flags: Fields | None = None
+    path: Path,
+    environ: Mapping[str, str],
+    *,
+    environment: str = "",
+    flags: Fields | None = None,
+    keep: Keep | None = None,
+    selected: Collection[str] = (),
 ) -> Project:
     """Read a project, optionally in an environment.
 
-    Raises `FileError`, `TextError`, or `SpecError` for an invalid value in `flags`.
+    `flags` and `keep` apply to the `selected` functions, by default to all. Raises `FileError`,
+    `TextError`, or `SpecError` for an invalid value in `flags`.
     """
     flags = flags or {}
     entry, branch = _entry_and_branch(environment, path)
@@ -396,9 +449,12 @@ def read_project(
     warnings: list[str] = []
     addresses: dict[Address, str] = {}
     hosts: dict[str, str] = {}
+    selected = selected or [key + env_config.suffix for key in names.names]
+    previous = keep.read([*selected], env_config.context, label if branch else "") if keep else {}
     for key in file.functions:
         if key in left_out:
             continue
+        name = key + env_config.suffix
         layers = [_Layer(document, ("defaults",)), _Layer(document, ("functions", key))]
         settings = [layer.settings(variables) for layer in layers]
         entry_path = ("environments", entry, "functions", key)
@@ -421,21 +477,30 @@ def read_project(
         layers += entry_layers
         production = merged(*settings)
         volumes = copies.volumes_of(production)
-        own_flags = _flags_for(merged(production, *overrides), flags)
+        in_file = merged(production, *overrides)
+        own_flags = _flags_for(in_file, flags) if name in selected else {}
         overrides.append(own_flags)
         entries.append(copies.Entry(own_flags, env_config.inherit, env_config.drop))
         fields = merged(production, *overrides)
         unnamed: Sequence[copies.Resource] = ()
         if env_config.suffix:
-            _validated_config(key, copies.overridden(production, overrides), layers, flags)
+            _validated_config(key, copies.overridden(production, overrides), layers, own_flags)
             base = preview_settings.in_preview(production) if branch else production
-            fields, unnamed = copies.decide(base, entries, harmless=["http_host"] if branch else [])
-            fields = copies.with_own_volumes(fields, volumes, env_config.suffix)
+            copy = partial(_copy_of, base, volumes, env_config.suffix, is_preview=bool(branch))
+            fields, unnamed = copy(entries)
+            in_file = copy([*entries[:-1], entries[-1]._replace(settings={})]).settings
         if branch:
-            fields |= previews.host_setting(key + env_config.suffix, fields, overrides, hosts)
+            fields |= previews.host_setting(name, fields, overrides, hosts)
+        outcome = Outcome(fields)
+        if keep and name in selected:
+            outcome = _with_kept(
+                fields, previous.get(name, Previous()), own_flags, keep.removals, in_file
+            )
+            kept_options.require_decided_access(name, outcome)
+            fields = outcome.settings
         _check_name_at(document, ("functions", key), key)
-        _check_name_at(document, (*environment_path, "suffix"), key + env_config.suffix)
-        config = _validated_config(key + env_config.suffix, fields, layers, flags)
+        _check_name_at(document, (*environment_path, "suffix"), name)
+        config = _validated_config(name, fields, layers, own_flags, outcome)
         for address in config.addresses:
             if (other := addresses.setdefault(address, key)) != key:
                 hint = "Give each function another `--http-host` or `--http-path`."
@@ -455,7 +520,9 @@ def read_project(
                 owner_label,
                 contents,
                 locate,
-                flags=own_flags,
+                is_in_file=True,
+                options=outcome.options,
+                kept=outcome.kept,
                 dev_sections=dev,
                 omissions=tuple(Omission(path, entry_path, resource) for resource in unnamed),
             )
@@ -475,6 +542,18 @@ def read_project(
         names if env_config.suffix else None,
         tuple(file.volumes),
     )
+
+
+def _copy_of(
+    production: Fields,
+    volumes: Collection[Mount],
+    suffix: str,
+    entries: Sequence[copies.Entry],
+    *,
+    is_preview: bool,
+) -> copies.Copy:
+    copy = copies.decide(production, entries, harmless=["http_host"] if is_preview else [])
+    return copy._replace(settings=copies.with_own_volumes(copy.settings, volumes, suffix))
 
 
 def _flags_for(settings: Fields, flags: Fields) -> Fields:
@@ -774,7 +853,11 @@ def _is_for_dev(path: Path_) -> bool:
 
 
 def _validated_config(
-    name: str, fields: Fields, layers: list[_Layer], flags: Fields | None = None
+    name: str,
+    fields: Fields,
+    layers: list[_Layer],
+    flags: Fields | None = None,
+    outcome: Outcome | None = None,
 ) -> FunctionConfig:
     """Validate the settings and return the config. Raises the errors of `_error_at`."""
     for section, kind in _SECTIONS.items():
@@ -799,6 +882,8 @@ def _validated_config(
     try:
         return FunctionConfig(name=name, **with_implied_defaults(fields))
     except SpecError as error:
+        if outcome and outcome.explain(error):
+            raise
         raise _located(layers, flags, error) from None
 
 

@@ -151,7 +151,7 @@ def _deployed_settings(
     exported = {field: value for field, value in export_settings(spec).items() if field != "image"}
     if source is None:
         return {"image": spec.image_name or spec.image, **origins.marked(exported, spec)}
-    applied = last_applied.read(spec.labels, spec.env)
+    applied = last_applied.read(spec)
     build = {field: applied[field] for field in _BUILD_FIELDS if field in applied}
     own: Mapping[str, Any] = {}
     with contextlib.suppress(FunkerError):  # reading the project reports the error
@@ -185,7 +185,7 @@ def _detect(
         own = own_fields(str(source), os.environ)
     except FunkerError:  # reading the project reports the error
         return {}
-    applied = last_applied.read(deployed.labels, deployed.env) if deployed else {}
+    applied = last_applied.read(deployed) if deployed else {}
     if (app := app_of(source, {**applied, **own})) is None:
         return {}
     for line in describe(name, app):

@@ -20,6 +20,8 @@ FLEET = f"{RESERVED_PREFIX}fleet"
 DEPLOY = f"{FLEET}:deploy"
 #: The scope that can only deploy and remove previews. A suffix like `:shop` limits it to a project.
 PREVIEW = f"{FLEET}:preview"
+#: Not a function, only a grant: a key for `DEPLOY` may also remove what a project no longer has.
+PRUNE = f"{FLEET}:prune"
 #: Stores and runs jobs.
 JOBS = f"{RESERVED_PREFIX}jobs"
 #: Not a function, only a grant: `funker.signal:order` may send signals to all jobs of `order`.

@@ -29,6 +29,7 @@ content             names and digests of a project's secrets and configs
 signature           a handler's parameters, for forms and MCP tools
 signature_schema    converts type annotations to JSON Schema
 startup_hints       options to suggest when replicas fail to start
+build_variables     the variables that a build puts into an image
 """
 
 import importlib

@@ -148,8 +148,8 @@ def _duration(seconds: float) -> str:
         if seconds >= unit_s and seconds % unit_s == 0:
             return f"{seconds // unit_s:.0f}{unit}"
     if seconds < 1:
-        return f"{seconds * 1000:g}ms"
-    return f"{seconds:g}s"
+        return f"{seconds * 1000:.12g}ms"
+    return f"{seconds:.12g}s"
 
 
 def _size(count: int) -> str:

@@ -109,8 +109,8 @@ def page() -> str:
         _options([option for option in common if option.flag != "--output" or option.variable]),
         *(part for command in commands for part in _section(command, common)),
         "## Options for functions",
-        f"{_listed(command.link for command in of_functions)} take these options. Each "
-        "deploy starts from the defaults, unless you add `--keep`.",
+        f"{_listed(command.link for command in of_functions)} take these options. A "
+        "function [keeps them](../guides/deploying.md#redeploying) until a command changes them.",
         *_grouped(of_functions[0].of_functions),
     )
 

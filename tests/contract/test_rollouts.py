@@ -109,7 +109,7 @@ class WebApp:
 
     def deploy(self, version: int, *options: str) -> Finished:
         variable = ("-e", f"VERSION={version}")
-        return self.funker("deploy", APP, self.name, *self._options, *variable, *options)
+        return self.funker("deploy", "--reset", APP, self.name, *self._options, *variable, *options)
 
     def change(self, how: str) -> Finished:
         match how:

@@ -59,8 +59,8 @@ class App:
         server = {"port": 8000, "command": "python3 app.py", "env": env}
         return server | SETTINGS[self.setting][access]
 
-    def deploy_command(self, version, access, *options, **variables):
-        words = ["deploy", APP, self.name, *options]
+    def deploy_command(self, version, access, *options, keep=False, **variables):
+        words = ["deploy", APP, self.name, *options, *([] if keep else ["--reset"])]
         for name, value in self.fields(version, access, **variables).items():
             flag = f"--{name.replace('_', '-').removesuffix('s')}"
             if isinstance(value, dict):

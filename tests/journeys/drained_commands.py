@@ -28,6 +28,7 @@ WARNING = {"ls": "ls", "inspect": "inspect echo", "keys rm": "keys rm spare"}
 REFUSING = {
     "up": "up",
     "deploy": "deploy echo",
+    "update": "update echo --timeout 9s",
     "dev": "dev echo",
     "run": "run echo",
     "push": "push echo --registry 127.0.0.1:5000",

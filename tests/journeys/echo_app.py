@@ -41,7 +41,7 @@ class EchoApp(Website):
             self.arguments += ["-e", "DATA=/data", "--mount", mount]
 
     def try_deploy(self, *options: str) -> Finished:
-        return self.platform.funker("deploy", *self.arguments, *options)
+        return self.platform.funker("deploy", "--reset", *self.arguments, *options)
 
     def deploy(self, *options: str) -> Finished:
         finished = self.try_deploy(*options)

@@ -130,7 +130,9 @@ def deploy(hosting: Hosting, app: str, name: str, *options: str) -> Website:
     site.ledger.touch()
     site.ledger.chmod(0o666)
     arguments = hosting.deploy_arguments(source, app, site.ledger)
-    platform.funker.ok("deploy", *arguments, "--public", "--http-host", site.host, *options)
+    platform.funker.ok(
+        "deploy", "--reset", *arguments, "--public", "--http-host", site.host, *options
+    )
     return site
 
 

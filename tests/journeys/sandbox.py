@@ -59,7 +59,7 @@ class Sandbox:
         if with_sessions:
             options += self._storage_options()
         source = copy_example(platform.sources / name, with_packages=with_packages)
-        self._deploy = ("deploy", source, "--no-internet", *options)
+        self._deploy = ("deploy", "--reset", source, "--no-internet", *options)
         self.deploy()
         key = platform.funker.ok("mcp", name, "--json").json
         self._key_name = key["name"]

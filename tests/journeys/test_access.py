@@ -194,7 +194,7 @@ def automatic_rollback(change):
     assert text.startswith("Rolled back from version 2 to 1: ")
     assert ("the narrower access stays, without `--" in text) == (change.new == "wide")
     assert not any(response.is_wide and response.version == 1 for response in app.anonymous)
-    kept = app.funker.ok("deploy", "--keep", "-e", "VERSION=3", "-e", "FAULT=", APP, app.name)
+    kept = app.funker.ok("deploy", "-e", "VERSION=3", "-e", "FAULT=", APP, app.name)
     assert not app.request().is_wide, kept
 
 
@@ -357,8 +357,8 @@ def test_narrowed_access_stays_after_a_killed_deploy_and_is_undone_after_ctrl_c(
         hint = "a deploy has turned off `--public`. If it didn't finish, deploy again"
         until(lambda: hint in app.funker.ok("ls").stderr, "the hint")
         app.until_settled(1, is_wide=False)
-        planned = app.deploy(1, "narrow", "--keep", "--dry-run")
-        assert (planned.code, "and `--keep` keeps that" in planned.stderr) == (3, True), planned
+        planned = app.deploy(1, "narrow", "--dry-run", keep=True)
+        assert (planned.code, "public: true → (default)" in planned.stdout) == (3, True), planned
         assert app.deploy(1, "wide").code == 0
     app.until_settled(1, is_wide=True)
     assert [version.number for version in platform.backend.versions(app.name)] == [1]
@@ -418,7 +418,7 @@ def test_a_canary_s_own_name_has_only_the_access_of_the_function(platform, new_a
     assert responses == NARROW_RESPONSES
 
 
-def test_deploy_with_keep_does_not_restore_access_that_a_canary_has_narrowed(platform, new_app):
+def test_a_deploy_does_not_restore_access_that_a_canary_has_narrowed(platform, new_app):
     app = new_app()
     assert app.deploy(1, "wide").code == 0
     with app.under_load():
@@ -426,9 +426,9 @@ def test_deploy_with_keep_does_not_restore_access_that_a_canary_has_narrowed(pla
             until(lambda: not app.request().is_wide, "narrower access")
             hint = "its canary has turned off `--public`"
             until(lambda: hint in app.funker.ok("ls").stderr, "the hint")
-            done = app.deploy(3, "narrow", "--keep")
+            done = app.deploy(3, "narrow", keep=True)
             assert canary.wait(WAIT_TIMEOUT_S) == 1
-        assert (done.code, "--public. A canary or an unfinished" in done.stderr) == (0, True), done
+        assert (done.code, ", private" in done.stderr) == (0, True), done
         app.until_settled(3, is_wide=False)
 
 

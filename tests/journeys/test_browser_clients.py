@@ -46,7 +46,9 @@ def deploy(local_platform: LocalPlatform, go: Path) -> Callable[..., str]:
         (source / "docs").mkdir()
         (source / "docs" / "index.html").write_text("<title>docs</title>")
         server = ("--port", str(free_port()), "--command", "python3 app.py", "-e", f"GO={go}")
-        output = local_platform.funker.ok("deploy", "--public", source, *server, *options).stderr
+        output = local_platform.funker.ok(
+            "deploy", "--reset", "--public", source, *server, *options
+        ).stderr
         return re.findall(r"http://\S+", output)[0]
 
     return run

@@ -90,7 +90,9 @@ class Model:
             settings = ["--public", "--min=1", "--max=1", f"--env=NOTES={self._notes}"]
             if kind == "process":
                 settings.append(f"--writable={self._notes}")
-            platform.funker.ok("deploy", source, "--description=Computes.", *settings, *options)
+            platform.funker.ok(
+                "deploy", "--reset", source, "--description=Computes.", *settings, *options
+            )
 
     def loads(self):
         return len((self._notes / "loads").read_text().split())

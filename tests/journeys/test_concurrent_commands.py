@@ -46,21 +46,31 @@ _numbers = itertools.count()
 
 
 class App(EchoApp):
-    def __init__(self, platform, phase, command="app"):
+    def __init__(self, platform, phase, command="app", key=()):
         super().__init__(platform, f"{command}{next(_numbers)}", website="pausing")
         self.funker = platform.funker
         self.phase = phase
+        #: The options with which the deploys from version 3 on use a key.
+        self.key = key
         self.scaling = ("--min", "1")
         self.pause = self.data / f"pause {PHASES[phase][0]}"
 
     def deploy_words(self, version):
-        words = ["deploy", *self.arguments, "--public", "--secret", self.name, *self.scaling]
+        words = [
+            "deploy",
+            "--reset",
+            *self.arguments,
+            "--public",
+            "--secret",
+            self.name,
+            *self.scaling,
+        ]
         words += ["-e", f"VERSION={version}", "--stop-timeout", "4m"]
         words += ["-e", f"FUNKER_LOAD_TIMEOUT={TIMEOUT_S}s"]
         if self.phase != "preflight":  # which `stop-first` rules out
             words += ["--update-order", "stop-first"]
             words += ["--release-command", f"python3 app.py migrate {version}"] * (version > 2)
-        return words
+        return [*words, *(self.key if version > 2 else ())]
 
     @contextlib.contextmanager
     def paused_deploy(self, earlier=(2,)):
@@ -111,9 +121,12 @@ def read_until(process, text):
         assert lines[-1], "".join(lines)
 
 
-def check_cell(platform, phase, command, ending):
-    app = App(platform, phase, command)
+def check_cell(platform, phase, command, ending, key=()):
+    app = App(platform, phase, command, key)
     deploy_code, other_code, version = expected(phase, command, ending)
+    is_lost = ending == "is killed" and not key
+    if ending == "is killed" and key:  # the controller goes on without its client
+        _, other_code, version = expected(phase, command, "succeeds")
     earlier = (1, 2) if command == "rollback" else (2,)
     with app.paused_deploy(earlier) as deploy, contextlib.ExitStack() as stack:
         codes = {deploy: deploy_code}
@@ -129,9 +142,7 @@ def check_cell(platform, phase, command, ending):
             deploy.wait()
         elif ending == "fails":
             (app.data / f"fail {PHASES[phase][1]}").touch()
-        is_orphaned = phase == "release command" and (
-            ending == "is killed" or command in PREEMPTING
-        )
+        is_orphaned = phase == "release command" and (is_lost or command in PREEMPTING)
         if is_orphaned and command not in ("none", "stop", "rm"):
             read_until(other, "waiting for the release command")
         app.pause.unlink()
@@ -153,6 +164,18 @@ def check_cell(platform, phase, command, ending):
 def test_each_command_waits_for_a_deploy_or_cancels_it(platform, phase, ending):
     with ThreadPoolExecutor(5) as threads:
         list(threads.map(lambda command: check_cell(platform, phase, command, ending), COMMANDS))
+
+
+@pytest.mark.parametrize("phase", PHASES)
+@pytest.mark.parametrize("ending", ENDINGS)
+def test_each_command_waits_for_a_deploy_with_a_key_or_cancels_it(platform, phase, ending):
+    platform.funker.ok("up", "--remote-deploy")
+    name = f"ci{next(_numbers)}"
+    file = platform.sources / name
+    file.write_text(platform.funker.ok("keys", "create", name, "--call", DEPLOY).stdout)
+    key = ("--key", file, "--registry", "127.0.0.1:1", "--backend", "local")  # it contacts none
+    with ThreadPoolExecutor(4) as threads:
+        list(threads.map(lambda each: check_cell(platform, phase, each, ending, key), COMMANDS))
 
 
 @pytest.mark.smoke
@@ -357,11 +380,11 @@ def test_an_interrupt_reaches_all_threads_of_a_project_s_deploy(platform):
         app.until(lambda: app.versions() == (2, 2))
 
 
-def test_keep_keeps_the_options_of_the_deploy_that_it_has_waited_for(platform):
+def test_a_deploy_keeps_the_options_of_the_deploy_that_it_has_waited_for(platform):
     app = App(platform, "release command")
     with (
         app.paused_deploy(),
-        app.funker.started("deploy", app.source, "--keep", "-e", "A=1") as other,
+        app.funker.started("deploy", app.source, "-e", "A=1") as other,
     ):
         read_until(other, "waiting for the deploy by ")
         app.pause.unlink()

@@ -21,7 +21,8 @@ def handle(x, y):
 """
 
 
-def test_a_redeploy_warns_of_dropped_options_unless_keep_is_given(platform: Platform) -> None:
+@pytest.mark.smoke
+def test_a_deploy_and_an_update_change_only_what_they_name(platform: Platform) -> None:
     source = platform.write(ADD)
     options = (
         "--public",
@@ -38,20 +39,19 @@ def test_a_redeploy_warns_of_dropped_options_unless_keep_is_given(platform: Plat
     add_request = ("/function/add", json.dumps({"x": 1, "y": 2}), "application/json")
     assert platform.request(*add_request) == (200, "hello 3")
 
-    kept = platform.funker.ok("deploy", "--keep", "--replicas", "2", "-e", "OTHER=2", source)
-    assert "add loses options of its last deploy: --min 0. " in kept.stderr
+    kept = platform.funker.ok("deploy", "--replicas", "2", "-e", "OTHER=2", source)
+    assert ", public. Call it" in kept.stderr
     assert platform.request(*add_request) == (200, "hello 3")
     add = platform.backend.find("add")
     assert (add.env, add.wanted) == ({"GREETING": "hello ", "OTHER": "2"}, 2)
 
-    again = platform.funker.ok("deploy", "--timeout", "6s", source)
-    warning = "add loses options of its last deploy: --env GREETING, --env OTHER, --public"
-    assert warning in again.stderr
-    assert platform.request(*add_request)[0] == 401
-    assert "loses" not in platform.funker.ok("deploy", "--timeout", "6s", "--public", source).stderr
+    platform.funker.ok("update", "add", "--unset", "env=GREETING")
     assert platform.request(*add_request) == (200, "3")
-    assert "loses" not in platform.funker.ok("deploy", "--keep", "--no-public", source).stderr
+    assert platform.funker.ok("update", "add", "--no-public", "--json").json["public"] is False
     assert platform.request(*add_request)[0] == 401
+    platform.funker.ok("deploy", "--reset", "--public", source)
+    assert platform.request(*add_request) == (200, "3")
+    assert platform.backend.find("add").env == {}
 
 
 @pytest.mark.smoke

@@ -58,7 +58,7 @@ export default async (_, {request: {job}, sleep}) => {
 def deploy(platform, name, code, *options, suffix="py"):
     (source := platform.sources / name).mkdir()
     (source / f"handler.{suffix}").write_text(code)
-    platform.funker.ok("deploy", source, *options)
+    platform.funker.ok("deploy", "--reset", source, *options)
 
 
 def test_jobs_wait_for_a_handler_that_fails_to_load_and_say_why(local_platform, tmp_path):

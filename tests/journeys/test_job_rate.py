@@ -24,7 +24,9 @@ def handle(seconds=0):
 
 def deploy(platform, name, ledger, *options):
     source = platform.write(HANDLER, name)
-    platform.funker.ok("deploy", source, "--isolation", "none", "-e", f"LEDGER={ledger}", *options)
+    platform.funker.ok(
+        "deploy", "--reset", source, "--isolation", "none", "-e", f"LEDGER={ledger}", *options
+    )
 
 
 def submit(platform, name, count, **value):
@@ -72,7 +74,7 @@ def test_throttled_jobs_say_why_they_wait_and_start_no_replica(local_platform, t
     assert listed()["waiting_jobs"].items() >= {"due": 0, "due_age_s": 0, "throttled": 199}.items()
     assert len(starts(ledger)) == 1
 
-    funker.ok("deploy", local_platform.sources / "digest", "--keep", "--job-rate", "")
+    funker.ok("deploy", local_platform.sources / "digest", "--job-rate", "")
     result(local_platform, last)
 
 
@@ -101,7 +103,7 @@ def test_the_limits_of_a_version_that_fails_to_load_never_apply(
 
     seen = set()
     with ThreadPoolExecutor(1) as thread:
-        failing = thread.submit(local_platform.funker, "deploy", broken, "--keep", *options)
+        failing = thread.submit(local_platform.funker, "deploy", broken, *options)
         until(lambda: seen.add(limits()) or failing.done())
 
     assert "nope" in failing.result().stderr

@@ -501,7 +501,7 @@ def test_a_program_is_a_tool_if_the_deploy_describes_it(local_platform, mcp_conf
         read_response(send(mcp_config, "tools/call", name="cat", arguments={"times": 1}))[1]
     )
     assert json.loads(result["result"]["content"][0]["text"]) == {"times": 1}
-    local_platform.funker.ok(*words, "--keep", "--tool", "off")
+    local_platform.funker.ok(*words, "--tool", "off")
     assert '"cat"' not in read_response(send(mcp_config, "tools/list"))[1]
 
 

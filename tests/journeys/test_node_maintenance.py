@@ -177,7 +177,7 @@ def test_a_function_that_a_failed_push_has_pinned_is_a_problem_until_its_next_de
     until_ls_shows(swarm, "Runs only on node1, because its push failed")
     assert "the image of echo" in swarm.nodes()["node1"]["takes_down"]
 
-    swarm.funker.ok("deploy", swarm.directory / "echo", "--keep")
+    swarm.funker.ok("deploy", swarm.directory / "echo")
     assert swarm.nodes_with_image("echo") == EVERYWHERE
     until_no_problems(swarm)
 

@@ -14,9 +14,9 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
+from funker.deploy.remote import KeyDeployer
 from ruamel.yaml import YAML
 
-from funker.deploy.remote import KeyDeployer
 from funker.project.reader import DesiredFunction
 from funker.protocol.errors import FunkerError
 from funker.protocol.key_permissions import PREVIEW
@@ -106,7 +106,12 @@ class Shop:
     def deploy(self, branch, **variables):
         words = ("--key", self.key, "--registry", self.registry)
         return self.run(
-            "deploy", *words, "--environment", f"preview/{branch}", env=self.builder | variables
+            "deploy",
+            "--reset",
+            *words,
+            "--environment",
+            f"preview/{branch}",
+            env=self.builder | variables,
         )
 
     def names(self) -> set[str]:

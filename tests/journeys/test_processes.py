@@ -47,7 +47,7 @@ class Program:
 
     def deploy(self, *options, command="python3 app.py", version=1):
         options = (*options, "-e", f"V={version}", "--command", command)
-        return self.funker("deploy", *options, self.source)
+        return self.funker("deploy", "--reset", *options, self.source)
 
     def start(self, *options, **settings):
         deployed = self.deploy(*options, **settings)

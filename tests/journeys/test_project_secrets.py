@@ -54,7 +54,7 @@ class Shop:
 
     def deploy(self, value, *words):
         (self.directory / ".env").write_text(f"VALUE={value}\n")
-        done = self.platform.funker("deploy", *words, cwd=self.directory)
+        done = self.platform.funker("deploy", "--reset", *words, cwd=self.directory)
         names = self.platform.backend.secrets()
         assert not [name for name in names if ".staged" in name], done
         return done

@@ -61,7 +61,15 @@ def test_a_private_gitea_is_updated_twice_and_takes_a_push(local_platform, gitea
             "VERSION": version,
         }
         return funker(
-            *("deploy", source, "--port", str(free_port()), "--command", "./gitea.sh web"),
+            *(
+                "deploy",
+                "--reset",
+                source,
+                "--port",
+                str(free_port()),
+                "--command",
+                "./gitea.sh web",
+            ),
             *("--health-path", "/api/healthz", *options),
             *(f"--env={name}={value}" for name, value in variables.items()),
         )

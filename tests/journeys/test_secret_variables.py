@@ -147,7 +147,7 @@ def test_a_replacement_reaches_the_variable_unless_no_variable_can_hold_it(platf
     funker = platform.funker
     funker.ok("secret", "create", "db-url", "--replace", stdin=b"old")
     funker.ok("deploy", *write(platform, "none"), "--env", "DATABASE_URL=plain")
-    funker.ok("deploy", *write(platform, "none"), "--keep", *FLAG)
+    funker.ok("deploy", *write(platform, "none"), *FLAG)
     refused = funker("secret", "create", "db-url", "--replace", stdin=f"{MARKER}\0".encode())
     assert (refused.code, MARKER in refused.stderr) == (1, False)
     assert "the secret for DATABASE_URL has a NUL byte" in refused.stderr

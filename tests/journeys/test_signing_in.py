@@ -52,7 +52,7 @@ def tool(local_platform: LocalPlatform) -> str:
     server = f"sh -c 'exec {sys.executable} -m uvicorn app:app --port $PORT --lifespan off'"
     for name, *more in (["tool"], ["wiki", "--idempotent"], ["blog", "--public"]):
         options = ("--port", "3000", "--command", server, "--http-host", f"{name}.apps.localhost")
-        local_platform.funker.ok("deploy", source, name, *options, *more)
+        local_platform.funker.ok("deploy", "--reset", source, name, *options, *more)
     return local_platform.url.replace("127.0.0.1", "tool.apps.localhost")
 
 

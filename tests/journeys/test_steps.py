@@ -129,7 +129,13 @@ def deploy(platform: Platform, name: str, *options: str, isolation: str = "proce
     if "effects" not in platform.funker.ok("ls", "-q").stdout.split():
         platform.funker.ok("deploy", platform.write("def handle(key): pass", "effects"))
     platform.funker.ok(
-        "deploy", platform.write(HANDLERS, "steps"), name, "--isolation", isolation, *options
+        "deploy",
+        "--reset",
+        platform.write(HANDLERS, "steps"),
+        name,
+        "--isolation",
+        isolation,
+        *options,
     )
 
 

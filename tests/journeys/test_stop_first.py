@@ -19,7 +19,7 @@ TIMEOUT_S = 300
 
 
 def deploy_version(number):
-    return lambda app: ("deploy", *app.arguments, *OPTIONS, "-e", f"VERSION={number}")
+    return lambda app: ("deploy", "--reset", *app.arguments, *OPTIONS, "-e", f"VERSION={number}")
 
 
 def run(command):

@@ -142,11 +142,11 @@ def test_keep_prefix_passes_the_full_path_to_the_app(app):
     assert app.request("GET", "/wiki/").headers["location"] == "/login"
 
 
-def test_keep_repeats_the_command_and_validates_new_options_with_the_old_ones(platform, app):
+def test_a_deploy_keeps_the_command_and_validates_new_options_with_the_old_ones(platform, app):
     app.deploy("--public", "--http-host", "alias.test")
-    platform.funker.ok("deploy", app.source, "--keep", "--sticky", "--http-path", "/store")
+    platform.funker.ok("deploy", app.source, "--sticky", "--http-path", "/store")
     until(lambda: "set-cookie" in app.request("GET", "/store/").headers)
-    platform.funker.ok("deploy", app.source, "--keep", "--http-host", "new.test")
+    platform.funker.ok("deploy", app.source, "--http-host", "new.test")
     assert platform.backend.find(app.name).spec.http_host == "new.test"
 
 

@@ -160,7 +160,7 @@ def test_a_broken_first_deploy_stays_and_can_be_closed_but_each_deploy_fails(pla
 def test_the_option_turns_the_check_off_and_a_rollback_makes_none(platform, app):
     app.deploy("--public")
     assert "status 500" not in app.deploy(*BROKEN, "--no-url-check").stderr
-    assert app.try_deploy("--keep", "-e", "VERSION=4").code == 1
+    assert platform.funker("deploy", app.source, "-e", "VERSION=4").code == 1
     app.deploy("--public", "-e", "VERSION=3")
     platform.funker.ok("rollback", app.name)
     assert requests_to(app, 2) == []
@@ -178,7 +178,16 @@ def test_a_deploy_with_a_key_is_checked_by_the_controller(platform, app):
     app.deploy("--public", "--registry", registry)
 
     def deploy(*options):
-        words = ("deploy", *app.arguments, "--key", key, "--registry", registry, *options)
+        words = (
+            "deploy",
+            "--reset",
+            *app.arguments,
+            "--key",
+            key,
+            "--registry",
+            registry,
+            *options,
+        )
         return platform.funker(*words, env={"FUNKER_BACKEND": platform.backend.name})
 
     assert_refused(app, deploy(*BROKEN), has_output=False)

@@ -89,7 +89,7 @@ def write(platform, name, plan, *, context="context"):
 
 def deploy(platform, name, plan, *options, isolation="none", **source_options):
     source = write(platform, name, plan, **source_options)
-    return platform.funker("deploy", source, "--isolation", isolation, *options)
+    return platform.funker("deploy", "--reset", source, "--isolation", isolation, *options)
 
 
 def waiting_order(platform, name, awaits="approved"):
@@ -340,7 +340,7 @@ def test_each_kind_of_deploy_and_a_rollback_run_the_replay_check(local_platform)
     assert "2 of 2 places" in renamed.stderr
     assert (renamed.code, new_order in renamed.stderr) == (1, True), renamed
     deploy(local_platform, name, ADDED.replace("fraud", "risk"), "--no-replay-check")
-    assert deploy(local_platform, name, ADDED.replace("fraud", "score"), "--keep").code == 1
+    assert funker("deploy", write(local_platform, name, ADDED.replace("fraud", "score"))).code == 1
     assert "this version breaks 1 job" in funker.ok("rollback", name).stderr
 
 
@@ -353,7 +353,7 @@ def wait_until_exists(path):
 def canary(platform, name, plan):
     """Start a canary with almost all calls, and yield the command that watches it."""
     source = write(platform, name, plan)
-    options = ("--keep", "--canary", "99.99%")
+    options = ("--canary", "99.99%")
     with platform.funker.started("deploy", source, *options) as watch:
         try:
             assert any(b"new version 0 calls" in line for line in watch.stderr)
@@ -493,7 +493,7 @@ def test_a_deploy_after_a_removal_is_checked(platform):
 def test_a_canary_that_breaks_jobs_from_its_own_time_is_not_promoted(local_platform):
     name = "promotion-py"
     succeeds_quietly(deploy(local_platform, name, OLD))
-    options = ("--keep", "--canary", "70%")
+    options = ("--canary", "70%")
     with local_platform.funker.started(
         "deploy", write(local_platform, name, ADDED), *options
     ) as watch:

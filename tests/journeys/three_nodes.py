@@ -127,7 +127,7 @@ class ThreeNodes:
         recorded = ("-e", "LEDGER=/ledger", "--mount", mount, "--isolation", "process")
         if "--mount" not in options:  # all nodes share the ledger, unlike a volume
             recorded += ("--label", "funker.shared-volumes=true")
-        return self.funker("deploy", self.source(name, code), *recorded, *options)
+        return self.funker("deploy", "--reset", self.source(name, code), *recorded, *options)
 
     def request(self, path, body=None, *, host="funker.example.com", timeout_s=CLIENT_TIMEOUT_S):
         """Send a request through HAProxy, and return the response's status and text."""

@@ -163,7 +163,7 @@ def test_a_function_has_only_the_privileges_that_its_deploy_grants(
     assert funker.ok("deploy", directory, "--mount", mount, "--json").json["outcome"] == "unchanged"
 
     granted = ("--user", "0", "--cap-add", "net_raw", "--no-read-only", "--limit-pids", "0")
-    funker.ok("deploy", directory, *granted)
+    funker.ok("deploy", "--reset", directory, *granted)
     assert funker.ok("call", name, 'paths=["/app/file"]').json == {
         "Uid": "0",
         "CapBnd": f"{1 << 13:016x}",

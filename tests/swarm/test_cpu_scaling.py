@@ -153,7 +153,7 @@ def test_a_saturated_app_gets_advice_that_scales_it(lab, kind, tmp_path):
     until(
         lambda: "set `--scale-cpu` to 70%" in lab.funker.ok("ls").stderr, within=SCALING_TIMEOUT_S
     )
-    done = lab.funker.ok("deploy", tmp_path, "app", "--keep", "--scale-cpu=50%", "--max=2")
+    done = lab.funker.ok("deploy", tmp_path, "app", "--scale-cpu=50%", "--max=2")
     assert "at 0.05 cores per replica" in done.stderr
     lab.wait_for_count("app", 2)
     until(lambda: "raise `--max`" in lab.funker.ok("ls").stderr, within=SCALING_TIMEOUT_S)

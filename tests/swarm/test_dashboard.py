@@ -102,7 +102,16 @@ def deploy(
     def deploy(name: str, code: str, *options: str) -> dict[str, Any]:
         source = tmp_path_factory.mktemp("source")
         (source / "handler.py").write_text(code)
-        words = ("deploy", "--isolation", "process", *options, "--json", str(source), name)
+        words = (
+            "deploy",
+            "--reset",
+            "--isolation",
+            "process",
+            *options,
+            "--json",
+            str(source),
+            name,
+        )
         return funker.ok(*words).json
 
     return deploy

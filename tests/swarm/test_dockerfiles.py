@@ -153,11 +153,11 @@ def test_an_app_with_buildkit_s_features_is_deployed_once_and_keeps_no_secret(
     container = service["TaskTemplate"]["ContainerSpec"]
     assert (service["Labels"]["funker.isolation"], container.get("ReadOnly")) == ("none", None)
 
-    for source, words, cwd in (("shop", options, ""), (".", "--keep --json", "shop")):
+    for source, words, cwd in (("shop", options, ""), (".", "--json", "shop")):
         again = deploy(source, name, *words.split(), cwd=tmp_path / cwd)
         assert engine.api.inspect_service(name)["Spec"]["Labels"] == service["Labels"]
         assert outcome(again) == "unchanged"
-        assert not any(word in again.stderr for word in ("building", "loses"))
+        assert "building" not in again.stderr
 
     page = tmp_path / "shop/page.txt"
     times = page.stat()

@@ -55,7 +55,7 @@ class Example:
 def deploy(funker, examples: Path, module_names: Names) -> Callable[..., Example]:
     def run(example: str, *flags: str) -> Example:
         name = module_names(example)
-        funker.ok("deploy", examples / example, name, *flags)
+        funker.ok("deploy", "--reset", examples / example, name, *flags)
         return Example(name, funker)
 
     return run

@@ -286,7 +286,7 @@ def test_a_single_caddy_waits_for_its_node_and_a_gateway_returns_without_losing_
     assert "excluded by the placement" in " ".join(refused.stderr.split())
     site.funker.ok("volume", "home", "funker_caddy", other, "--empty", "--force")
     until(lambda: site.nodes_of("caddy") == [other], "Caddy on its new home")
-    moved = site.funker.ok("deploy", tmp_path / "shop", "--keep")  # DNS still has the former node
+    moved = site.funker.ok("deploy", tmp_path / "shop")  # DNS still has the former node
     assert "https://shop.test doesn't work yet: Caddy has no certificate" in moved.stderr
 
 

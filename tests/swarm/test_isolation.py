@@ -50,7 +50,7 @@ def deployed(
         copy = shutil.copytree(source, tmp_path_factory.mktemp("functions") / name)
         (copy / "owned").write_text("mine")
         process = ["--isolation", "process", "--slots", "1", "--replicas", "1"]
-        funker.ok("deploy", copy, *process, *options)
+        funker.ok("deploy", "--reset", copy, *process, *options)
         caller = start_caller("funker")  # the first deploy has created the network
 
         def run(*calls: dict[str, Any]) -> list[Any]:

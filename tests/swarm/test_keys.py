@@ -66,7 +66,9 @@ def test_a_functions_key_is_a_secret_that_stays_until_it_is_removed(
     now = engine.services.get(add).attrs["Spec"]
     assert now["TaskTemplate"] == spec["TaskTemplate"]
     assert now["Labels"]["funker.may-call"] == "-"
-    funker.ok("deploy", examples / "add", add, "--replicas", "1", "-e", "A=1")  # has a preflight
+    funker.ok(
+        "deploy", examples / "add", add, "--reset", "--replicas", "1", "-e", "A=1"
+    )  # a preflight
     assert secrets_of(engine, add)[0]["ID"] == secret["ID"]
     assert funker.ok("call", add, "x=1", "y=2").stdout == "3\n"
     funker.ok("rm", add, "-y")

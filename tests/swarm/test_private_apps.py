@@ -68,7 +68,7 @@ class Apps:
         funker.ok("deploy", directory / "handler.py", self.function, "--isolation", "none")
 
     def deploy(self, name, *options):
-        return self.funker.ok("deploy", self.source, name, *SERVER, *options)
+        return self.funker.ok("deploy", "--reset", self.source, name, *SERVER, *options)
 
     def containers(self, service):
         label = f"com.docker.swarm.service.name={service}"
@@ -156,7 +156,9 @@ def test_an_app_changes_its_network_with_its_access(apps, names):
 
     apps.funker.ok("rollback", app)
     assert not apps.reaches(apps.function, app)
-    with apps.funker.started("deploy", apps.source, app, *SERVER, "--canary", "10%") as command:
+    with apps.funker.started(
+        "deploy", "--reset", apps.source, app, *SERVER, "--canary", "10%"
+    ) as command:
         try:
             until(lambda: apps.networks(f"{app}--next"), "the canary")
             assert apps.networks(f"{app}--next") == {"funker-private"}

@@ -146,7 +146,7 @@ class VolumeLab:
         own = ["--public", "--isolation=none"]
         own = ["--command", WORKER] if "--worker" in options else own
         mount = f"--mount=source={volume},target=/data"
-        return ["deploy", str(self.source), name, mount, *own, *options]
+        return ["deploy", "--reset", str(self.source), name, mount, *own, *options]
 
     @contextlib.contextmanager
     def app(self, node, *options):

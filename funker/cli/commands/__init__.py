@@ -5,6 +5,7 @@ run, dev        run, dev: run a function from its source until the command exits
 deploy          deploy: deploys a function or a project
 rollback        versions, diff, rollback: version history
 rebuild         rebuild: upgrades the runtime of deployed functions, without their sources
+update          update: changes the settings of a function, without a build
 project         config, init: the project file
 adopt           adopt: advice on letting existing services sleep
 import_stack    import: converts an OpenFaaS stack file

@@ -143,7 +143,7 @@ def _merged(streams: Sequence[Iterator[LogLine]], *, follow: bool) -> Iterator[L
     if len(streams) == 1:
         return streams[0]
     if follow:
-        from funker.cli.parallel import interleave
+        from funker.cli.interleave import interleave
 
         return interleave(streams)
     import heapq

@@ -13,15 +13,16 @@ import typer
 
 from funker.cli import exit_codes, options, output
 from funker.cli.author import deploy_metadata
-from funker.cli.canary_watch import warn_of_stranded_jobs
+from funker.cli.canaries import warn_of_stranded_jobs
 from funker.cli.commands.functions import warn_of_databases
-from funker.cli.deploy_all import describe_deployment, format_value, shown
+from funker.cli.deploying.changes import format_value, shown
 from funker.cli.exit_codes import UsageError
 from funker.cli.output import Format, age, columns_of, render
 from funker.cli.projects import project_of
 from funker.cli.selection import name_of_directory, no_project_error
 from funker.cli.session import Session, backend_of
 from funker.protocol.errors import FunctionNotFound, FunkerError
+lazy from funker.deploy.summary import describe_deployment
 
 if TYPE_CHECKING:
     from funker.backends.base import Backend
@@ -169,7 +170,7 @@ def _app_functions(backend: Backend, project: Project | None, environment: str |
     else:
         raise UsageError("this directory has no project or app", hint=hint)
     deployed = backend.deployed()
-    names = {name for name, spec in deployed.items() if project and project.owns(spec)}
+    names = {name for name, spec in deployed.items() if project and project.scope.owns(spec)}
     if not environment:  # what was deployed without a project's file has no owner
         unowned = {name for name, spec in deployed.items() if owner_of(spec.labels) == NO_OWNER}
         names |= unowned.intersection(declared)

@@ -17,7 +17,6 @@ from typing import NamedTuple, NoReturn
 from funker.backends.errors import NameTaken, NoController, SourceChanged, Unsupported
 from funker.backends.models import LogLine
 from funker.cli import exit_codes, output
-from funker.cli.deploy_all import HeldBack, in_deploy_order
 from funker.cli.foreground.function import Foreground, show_call
 from funker.cli.foreground.group import FunctionGroup
 from funker.cli.foreground.settings import free_suffix, on_this_machine, with_suffix
@@ -33,6 +32,7 @@ from funker.protocol.errors import FunkerError, RouterUnavailable
 from funker.spec import FunctionConfig
 from funker.spec.parse.text_files import recorded_reads
 from funker.util.sqlite_files import JOURNAL_SUFFIXES, is_database
+lazy from funker.deploy.order import HeldBack, in_deploy_order
 
 #: Seconds between checks whether another command has removed or replaced a function.
 _BACKEND_POLL_INTERVAL_S = 1.0
@@ -315,11 +315,7 @@ def _deploy_all(
     if not due:
         return []
     with output.progress():
-        results: Sequence[tuple[DesiredFunction, FunkerError | None]]
-        if len(functions) == 1:  # in the main thread, a signal also stops a running build
-            results = [(functions[0], deploy(functions[0]))]
-        else:
-            results = in_deploy_order(functions, deploy)
+        results = in_deploy_order(functions, deploy)
     for desired, error in results:
         if error is None:
             usage.show_function(desired.name, sources[desired.name], was_up=desired.name in was_up)

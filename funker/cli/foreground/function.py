@@ -101,6 +101,7 @@ class Foreground:
         from funker.backends.errors import DeployFailed, NameTaken
         from funker.cli.foreground.settings import as_temporary
         from funker.deploy.deployer import Deployer
+        from funker.deploy.request import DeployRequest
 
         desired = as_temporary(
             desired,
@@ -111,7 +112,8 @@ class Foreground:
         for secret in desired.config.secrets:
             if ("secret", secret.source) not in desired.contents:
                 self._target.provide_secret(secret.source)
-        deployer = Deployer(self.backend, is_named=True, precondition=self._require_running)
+        request = DeployRequest(is_named=True, precondition=self._require_running)
+        deployer = Deployer(self.backend, request)
         if (deployed := deployer.before.get(self.name)) and not self._owns(deployed):
             raise NameTaken(
                 f"a function {self.name} already exists",

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 
 from funker.cli import output
 from funker.cli.foreground.function import Foreground
-from funker.cli.parallel import parallel_map
 from funker.cli.session import NO_GATEWAY, ForegroundBackend, HttpAddress, Session
+from funker.deploy.parallel import parallel_map
 
 if TYPE_CHECKING:
     from funker.spec import FunctionSpec

@@ -11,7 +11,8 @@ COMMON_OPTIONS: dict[str, tuple[str, ...]] = {
         *("--backend", "--http", "--https", "--email", "--with-registry", "--notify", "--backup"),
         *("--reset", "--dry-run"),
     ),
-    "deploy": ("--image", "--environment", "--keep", "--dry-run"),
+    "deploy": ("--image", "--environment", "--unset", "--dry-run"),
+    "update": ("--unset", "--dry-run"),
     "call": (
         *("--data", "--content-type", "--stream", "--repeat", "--concurrency"),
         *("--verbose", "--output"),

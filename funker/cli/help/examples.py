@@ -23,6 +23,13 @@ funker deploy ./hello
 funker deploy --image traefik/whoami web --port 80 --public --min 0
 # Deploy the functions in funker.yaml to an environment
 funker deploy --environment staging""",
+    "update": """\
+# Change a variable, without a build
+funker update shop -e LOG_LEVEL=debug
+# Make a function private, and give it more time
+funker update shop --no-public --timeout 5m
+# Remove a variable and a limit
+funker update shop --unset env=LOG_LEVEL --unset rate-limit""",
     "build": """\
 # Build the image of a function
 funker build ./hello

@@ -61,7 +61,7 @@ COMMANDS = {
         Equivalent("invoke curl request", "call"),
         Equivalent("describe info show explain", "inspect"),
         Equivalent("delete destroy remove del undeploy kill", "rm"),
-        Equivalent("apply update upgrade redeploy release replace sync", "deploy"),
+        Equivalent("apply upgrade redeploy release replace sync", "deploy"),
         Equivalent("serve watch local develop", "dev"),
         Equivalent("tail log", "logs"),
         Equivalent("history releases revisions", "versions"),
@@ -137,8 +137,7 @@ COMMANDS = {
         ),
         Equivalent(
             "env set edit patch config:set",
-            "Change settings in funker.yaml and deploy again, or run "
-            "`funker deploy SRC --keep --env NAME=VALUE`. For a password, see `funker secret`.",
+            "Use `funker update NAME --env NAME=VALUE`. For a password, see `funker secret`.",
         ),
         Equivalent(
             "domain domains certs expose",

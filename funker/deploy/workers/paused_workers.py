@@ -43,6 +43,6 @@ def holding(backend: DeployBackend, workers: Collection[str], deploy_id: str) ->
         for name in workers:
             held_records.get()[name].needs_recovery = True
         yield
-        # With a key, each function is deployed by a request of its own, which starts the new code.
+        # A program may deploy the workers with further requests, which start the new code.
         for name in taken and taken & {*backend.pending_deploys()}:
             held_records.get()[name].needs_recovery = False

@@ -39,5 +39,5 @@ def _is_detected_worker(spec: FunctionSpec) -> bool:
     return (
         spec.worker
         and owner_of(spec.labels) == NO_OWNER
-        and "worker" not in last_applied.read(spec.labels, spec.env)
+        and "worker" not in last_applied.read(spec)
     )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Sequence
 from typing import ClassVar
 
 from funker.backends.base import Backend
@@ -9,9 +10,8 @@ from funker.backends.errors import NotAFunction
 from funker.backends.models import DeployedFunction
 from funker.protocol.errors import FunctionNotFound, Unauthorized
 from funker.protocol.key_permissions import CONTROL, PREVIEW, covers_previews
-from funker.reconciler.api.background_deploys import (
-    BackgroundDeploys,
-)
+from funker.reconciler.api.background_deploys import BackgroundDeploys
+from funker.reconciler.api.open_deploys import OpenDeploys
 from funker.service.builtin_request import Request
 
 
@@ -21,7 +21,10 @@ class FleetContext:
     def __init__(self, backend: Backend, *, remote_deploy: bool, base: str | None = None) -> None:
         self.backend = backend
         self.remote_deploy = remote_deploy
-        self.deploys = BackgroundDeploys(backend, base)
+        #: The base image of all functions.
+        self.base = base
+        self.deploys = BackgroundDeploys(backend)
+        self.open_deploys = OpenDeploys(backend)
 
     def functions(self) -> list[DeployedFunction]:
         """Return all functions, including functions being deployed."""
@@ -46,16 +49,23 @@ class FleetContext:
             error.hint = f"{deploy.problem[:1].upper()}{deploy.problem[1:]}"
             raise
 
-    def require_preview_permission(self, caller: str, preview_name: str) -> None:
-        """Raise `Unauthorized` unless the caller may manage the previews of this project."""
-        project = preview_name.partition("/")[0]
+    def is_granted(self, caller: str, allows: Callable[[Sequence[str]], bool]) -> bool:
+        """Whether the caller is an operator, or all call grants under its name allow something."""
         keys = self.backend.keys()
         grants = [key.call for key in keys if key.name == caller]
         grants += [
             spec.may_call for name, spec in self.backend.deployed().items() if name == caller
         ]
-        is_allowed = grants and all(covers_previews(patterns, project) for patterns in grants)
-        if not is_allowed and caller not in ("", CONTROL):
+        return caller in ("", CONTROL) or (bool(grants) and all(map(allows, grants)))
+
+    def may_preview(self, caller: str, preview_name: str) -> bool:
+        project = preview_name.partition("/")[0]
+        return self.is_granted(caller, lambda patterns: covers_previews(patterns, project))
+
+    def require_preview_permission(self, caller: str, preview_name: str) -> None:
+        """Raise `Unauthorized` unless the caller may manage the previews of this project."""
+        project = preview_name.partition("/")[0]
+        if not self.may_preview(caller, preview_name):
             raise Unauthorized(
                 f"the key {caller} isn't for previews of {project}",
                 hint=f"`funker keys create NAME --call {PREVIEW}:{project}` makes one.",

@@ -5,17 +5,19 @@ A deployer uses a key for the admin API. An operator has access to the engine, a
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection
 from typing import Any
 
 from funker.protocol.key_permissions import covers
-from funker.spec import FunctionConfig, Secret, SpecError, check_name
+from funker.spec import FunctionConfig, Secret, SpecError, build_variables, check_name
 from funker.spec.environments import LABEL as OWN_NAMES
 from funker.spec.environments import PROJECT_LABEL
 from funker.spec.function import FunctionSettings
 from funker.spec.labels import is_internal_label
 from funker.spec.settings_table import SETTINGS
 from funker.spec.signature import LABEL as SIGNATURE
+lazy from funker.project.kept_options import FROM_ENV_FILE, Previous
+lazy from funker.project.setting_items import Item, items_of, with_items
 
 #: The config fields that deployers may set.
 DEPLOYER_FIELDS = {"name", "image", "checks"} | {
@@ -33,6 +35,8 @@ _OPERATOR_SUBFIELDS = [
     for group, _, subfield in [setting.field.partition(".")]
     if subfield and group in DEPLOYER_FIELDS
 ]
+_SETTABLE_FIELDS = {setting.field for setting in SETTINGS.values() if setting.deployers == "set"}
+_BUILD_FIELDS = {row.field for row in SETTINGS.values() if row.group == "Source and build"}
 _OPERATOR_HINT = "An operator can change it with `funker deploy`."
 
 
@@ -71,6 +75,7 @@ def with_operator_settings(
         is_deployer_label = label.startswith(DEPLOYER_LABEL_PREFIXES) or label in (
             OWN_NAMES,
             SIGNATURE,
+            build_variables.LABEL,
         )
         if not is_deployer_label and current.labels.get(label) != text:
             raise SpecError(
@@ -120,27 +125,37 @@ def _require_named(
         raise SpecError(kept[0], problem, hint="Deploy the environment once without a key.")
 
 
-def last_applied_settings(
-    requested: Mapping[str, Any], previous: Mapping[str, Any], config: FunctionConfig
-) -> dict[str, Any]:
+def readable(previous: Previous, secrets: Collection[str]) -> Previous:
+    """Return the settings that a deployer needs in order to keep them: its own, and the build's."""
+    items = items_of(previous.settings)
+    told = {
+        key: item
+        for key, item in items.items()
+        if _is_deployers(item, secrets) or item.field in _BUILD_FIELDS
+    }
+    options = [key for key in previous.options if key in told or key not in items]
+    return Previous(with_items({}, told.values()), options)
+
+
+def recorded(requested: Previous, previous: Previous, secrets: Collection[str]) -> Previous:
     """Return the last-applied settings to store for a deployer's deploy.
 
-    Deployer fields come from `requested`, and operator-only fields from `previous`. An operator's
-    next `funker deploy --keep` reapplies these settings, so they must not contain anything that the
-    deployer may not set. `config` is the result of `with_operator_settings`.
+    An operator's next deploy keeps these settings, and builds with them on the operator's machine.
+    So whatever the deployer may not set comes from `previous`.
     """
-    settings = {name: value for name, value in requested.items() if name in DEPLOYER_FIELDS}
-    settings |= {name: value for name, value in previous.items() if name in OPERATOR_FIELDS}
-    for group, subfield in _OPERATOR_SUBFIELDS:
-        options = {**(settings.get(group) or {})}
-        options.pop(subfield, None)
-        if subfield in (previous_options := previous.get(group) or {}):
-            options[subfield] = previous_options[subfield]
-        settings[group] = options
-    listed = [*(requested.get("secrets") or ()), *(previous.get("secrets") or ())]
-    settings["secrets"] = [
-        secret
-        for index, secret in enumerate(listed)
-        if Secret.model_validate(secret) in config.secrets and secret not in listed[:index]
-    ]
-    return {name: value for name, value in settings.items() if value not in ({}, [])}
+    items: list[Item] = []
+    options: list[str] = []
+    for source, is_requested in ((previous, False), (requested, True)):
+        for key, item in items_of(source.settings).items():
+            if _is_deployers(item, secrets) == is_requested:
+                items.append(item)
+                options += {key, FROM_ENV_FILE + key}.intersection(source.options)
+    return Previous(with_items({}, items), options)
+
+
+def _is_deployers(item: Item, secrets: Collection[str]) -> bool:
+    if item.field == "secrets" and item.names:
+        return item.names[1] in secrets
+    if item.field == "labels" and item.names:
+        return item.names[0].startswith(DEPLOYER_LABEL_PREFIXES)
+    return item.field in _SETTABLE_FIELDS

@@ -2,244 +2,255 @@
 
 from __future__ import annotations
 
-import contextlib
+import threading
 import time
-from concurrent.futures import ThreadPoolExecutor
-from typing import TYPE_CHECKING, Any, ClassVar
+from typing import Any, ClassVar
 
 from pydantic import Field
 
 from funker.backends.route_conflicts import require_free_address
-from funker.deploy import deployed_environment
-from funker.deploy.endpoints import endpoints_of
+from funker.deploy import deployed_environment, events
+from funker.project.built import Built
+from funker.project.scope import ProjectScope
 from funker.protocol.errors import FunkerError
-from funker.reconciler.api import preview_permissions
-from funker.reconciler.api.background_deploys import MAX_CONCURRENT_DEPLOYS, DeployOptions
+from funker.protocol.key_permissions import FLEET
 from funker.reconciler.api.context import FleetContext, FleetRequest
-from funker.reconciler.api.deploy_permissions import with_operator_settings
-from funker.spec import FunctionConfig, FunctionSpec
-from funker.spec.environments import PROJECT_LABEL, is_preview
+from funker.reconciler.api.deploy_log import DeployLog
+from funker.reconciler.api.deployers import DeployKey, PreviewKey
+from funker.spec import FunctionConfig
+from funker.spec.attachments import Value
+from funker.spec.environments import is_preview
+from funker.spec.export import Difference, export_settings
 from funker.spec.reserved_names import check_function_name
+from funker.spec.versions import DeployInfo, deploy_id_at
+from funker.util.redaction import MASK
+lazy from funker.deploy.request import DeployRequest
+lazy from funker.project import origins
+lazy from funker.project.reader import DesiredFunction
 
-if TYPE_CHECKING:
-    from funker.project.lost_options import Losses
+#: Maximum seconds for which the response to `deploy` waits for the validation, so that a
+#: misspelled image name is reported to the caller.
+IMAGE_WAIT_S = 10.0
+#: Maximum seconds for which the response to `progress` waits for an entry.
+PROGRESS_WAIT_S = 10.0
 
 
-class Deploy(DeployOptions, FleetRequest):
-    """Deploy a function. Operator-only settings are preserved.
+class _DeployRequest(FleetRequest):
+    requires_remote_deploy = True
+    #: The permissions of the request's scope.
+    key_type: ClassVar[type[DeployKey]] = DeployKey
+    by: str = ""
+
+
+class _NewVersions(_DeployRequest):
+    """The fields of `DeployInfo`, and whether the functions were named explicitly."""
+
+    named: bool = True
+    message: str = ""
+    commit: str = ""
+    subject: str = ""
+    app: str = Field(default="", max_length=64)
+
+    def metadata(self, deploy_id: str = "") -> DeployInfo:
+        return DeployInfo(
+            by=self.by,
+            message=self.message or ("" if self.subject else f"by a call of {FLEET}"),
+            commit=self.commit,
+            subject=self.subject,
+            deploy_id=deploy_id,
+            app=self.app,
+        )
+
+
+class Deploy(_NewVersions):
+    """Deploy one function from all its settings, for programs. Operator-only settings stay.
 
     Responds once the deploy is validated and started. A slow image pull or build continues in the
     background. With `wait`, responds with the deploy's result once the replicas are running.
     """
 
     do = "deploy"
-    requires_remote_deploy = True
-
-    def authorized_config(self, fleet: FleetContext) -> FunctionConfig:
-        """Return the config after the permission checks. Raises `FunkerError`."""
-        current = fleet.backend.deployed().get(self.config.name)
-        return with_operator_settings(
-            self.config, current, fleet.backend.secrets(deployer_owned=True)
-        )
-
-    def recheck(self, fleet: FleetContext) -> None:
-        """Repeat the checks that may be outdated when the deploy gets its turn."""
-
-    def losses(self, fleet: FleetContext, current: FunctionSpec) -> Losses:
-        """Return the options that this deploy drops, without their values. Raises `FunkerError`."""
-        from funker.project import origins
-        from funker.project.lost_options import losses_of
-
-        config = self.authorized_config(fleet)
-        desired = self.desired_function(config, current, None)
-        # The stored settings lack the build's options and the operator's labels.
-        settings = origins.from_request(self.said) | desired.settings | {"labels": config.labels}
-        desired = desired._replace(settings=settings, flags=origins.flags_of_request(self.said))
-        return losses_of(current, desired, with_values=False)
+    config: FunctionConfig
+    wait: bool = False
+    #: The human-readable image name.
+    image_name: str = ""
+    #: The value of the function's project label.
+    project: str = ""
+    deploy_id: str = Field(default="", max_length=64)
+    #: The workers that stop for a `stop-first` release command, and whether each is deployed next.
+    workers: dict[str, bool] = Field(default_factory=dict)
 
     def handle(self, fleet: FleetContext) -> object:
         name = self.config.name
-        config = self.authorized_config(fleet)
+        request = self._request(fleet)
         deployed = fleet.backend.functions()
-        require_free_address(
-            config, deployed
-        )  # check now: a later failure wouldn't reach the caller
+        # Check now: a later failure may not reach the caller.
+        require_free_address(request.functions[0].config, deployed)
         created = all(function.name != name for function in deployed)
         check_function_name(name, exists=not created)
-        deploy = fleet.deploys.begin(self, config, recheck=lambda: self.recheck(fleet))
+        received: list[events.Event] = []
+        has_event, log = threading.Event(), DeployLog()
+
+        def emit(event: events.Event) -> None:
+            received.append(event)
+            has_event.set()
+
+        fleet.deploys.cancel(name)
+        deploys = fleet.deploys.start(request, emit, log, outlives_call=not self.wait)
         if not self.wait:
+            if has_event.wait(IMAGE_WAIT_S) and isinstance(received[0], events.Failed):
+                raise received[0].error
             return {"name": name, "created": created}
-        deployment = deploy.replicas.result()
-        # The `funker` command sends a `deploy_id`. Other callers get the error among the warnings.
-        if (error := deployment.url_error) and self.deploy_id:
-            fields = {
-                "message": error.message,
-                "hint": error.hint,
-                "output_tail": error.output_tail,
-            }
-            return deployment.to_json() | {"warnings": deployment.warnings, "url_error": fields}
-        return deployment.to_json()
+        result = deploys[name].replicas.result()
+        if result is None:
+            raise FunkerError(f"{name} was not changed: this version of it was rolled back")
+        # A caller that groups its deploys gets the error apart. Others get it among the warnings.
+        if result.url_error and self.deploy_id:
+            return {**result.fields, "warnings": result.warnings, "url_error": result.url_error}
+        return result.fields
+
+    def _request(self, fleet: FleetContext) -> DeployRequest:
+        config, key = self.config, self.key_type(fleet, self.by)
+        # The origins of the texts are unknown, so they count as hidden.
+        settings = origins.marked(export_settings(config), config)
+        built = Built(image_name=self.image_name or config.image or "")
+        function = DesiredFunction(config.name, config, settings, self.project, built=built)
+        return DeployRequest(
+            functions=[key.authorize(function, is_named=self.named)],
+            about=self.metadata(self.deploy_id or deploy_id_at(time.time())),
+            is_named=self.named,
+            deployed_next=[worker for worker, is_next in self.workers.items() if is_next],
+            left_out=[worker for worker, is_next in self.workers.items() if not is_next],
+            precondition=key.recheck,
+        )
 
 
 class DeployPreview(Deploy):
     """Deploy a function of a preview. `project` is its full name, such as `shop/preview/42`."""
 
-    keeps_operator_settings = False
-
-    def authorized_config(self, fleet: FleetContext) -> FunctionConfig:
-        fleet.require_preview_permission(self.by, self.project)
-        deployed = fleet.functions()
-        # The secret of another preview's file may have a name that is meant for all previews.
-        of_projects = {secret.name for secret in fleet.backend.stored_contents("secret")}
-        config = preview_permissions.authorize_preview(
-            self.config,
-            self.project,
-            deployed=deployed,
-            keys=fleet.backend.keys(),
-            secrets={*fleet.backend.secrets()} - of_projects,
-            domain=fleet.backend.preview_host(),
-            now=time.time(),
-        )
-        if all(function.name != config.name for function in deployed):
-            project = self.project.partition("/")[0]
-            deployed_environment.claim_preview_name(fleet.backend, config.name, project)
-        return config
-
-    def recheck(self, fleet: FleetContext) -> None:
-        # Until the function exists, `funker keys create` accepts its name.
-        preview_permissions.require_no_key(self.config.name, fleet.backend.keys())
+    key_type = PreviewKey
 
 
-class SeveralDeploys(FleetRequest):
-    """Base class of the requests that precede the `deploy` of one or more functions."""
-
-    requires_remote_deploy = True
-    #: The request class that deploys each function.
-    kind: ClassVar[type[Deploy]] = Deploy
-    #: The fields of each function's `deploy`.
-    deploys: list[dict[str, Any]] = Field(min_length=1)
-    by: str = ""
-
-    def requests(self) -> list[Deploy]:
-        return [self.kind(**{**fields, "by": self.by}) for fields in self.deploys]
-
-
-class LostOptions(SeveralDeploys):
-    """Return the options that each deployed function would lose. Changes nothing.
-
-    The result has no values, and nothing about a function whose deploy would be refused.
-    """
-
-    do = "lost_options"
-
-    def handle(self, fleet: FleetContext) -> object:
-        deployed = fleet.backend.deployed()
-        losses = {}
-        for request in self.requests():
-            if current := deployed.get(request.config.name):
-                with contextlib.suppress(FunkerError):  # `deploy` reports it
-                    losses[current.name] = request.losses(fleet, current)._asdict()
-        return losses
-
-
-class PreviewLostOptions(LostOptions):
-    """Like `LostOptions`, but only for functions of previews that the caller may deploy."""
-
-    kind = DeployPreview
-
-
-class Begin(SeveralDeploys):
-    """Validate all functions of a project deploy, before the first `deploy`.
-
-    Returns `errors` by function. Without errors, the environment counts as incomplete until the
-    functions that change are deployed.
-    """
+class Begin(_DeployRequest):
+    """Read functions before a client builds them. It may repeat that while they are `busy`."""
 
     do = "begin"
-    #: The project's functions that this deploy doesn't cover.
-    left_out: tuple[str, ...] = ()
+    id: str = Field(max_length=64)
+    names: tuple[str, ...]
 
     def handle(self, fleet: FleetContext) -> object:
-        from funker.deploy.deployer import Deployer
-
-        requests = self.requests()
-        deployer = Deployer(
-            fleet.backend,
-            is_named=all(request.named for request in requests),
-            is_guarded=False,
-            left_out=self.left_out,
-        )
-
-        def validate(request: Deploy) -> tuple[FunctionSpec, bool]:
-            spec = fleet.deploys.spec_for(request, request.authorized_config(fleet), deployer)
-            return spec, deployer.validate(spec, request.config.checks)
-
-        with ThreadPoolExecutor(
-            MAX_CONCURRENT_DEPLOYS, thread_name_prefix="funker-fleet-validate"
-        ) as threads:
-            futures = {
-                request.config.name: threads.submit(validate, request) for request in requests
-            }
-        specs = []
-        changing = []
-        errors = {}
-        for name, future in futures.items():
-            try:
-                spec, is_change = future.result()
-            except FunkerError as error:
-                errors[name] = {"message": error.message, "hint": error.hint}
-                continue
-            specs.append(spec)
-            if is_change:
-                changing.append(name)
-        if not errors:
-            deployer.begin(specs, changing)
-        return {"errors": errors}
+        baseline = fleet.open_deploys.open(self.by, self.id).baseline
+        reading = self.key_type(fleet, self.by).visible(baseline.read(self.names))
+        functions = {}
+        for name, previous in reading.previous.items():
+            settings, hidden = origins.without_marks(previous.settings)
+            functions[name] = {"settings": settings, "hidden": hidden, "options": previous.options}
+        return {"functions": functions, "busy": reading.busy}
 
 
 class BeginPreview(Begin):
-    """Validate all functions of a preview."""
-
-    kind = DeployPreview
+    key_type = PreviewKey
 
 
-class OtherWorkers(FleetRequest):
-    """Return the Procfile workers of these functions that aren't among them."""
+class _Entry(Value):
+    """See `fleet_api.Entry`."""
 
-    do = "other_workers"
-    requires_remote_deploy = True
-    names: tuple[str, ...]
-
-    def handle(self, fleet: FleetContext) -> object:
-        from funker.deploy.workers.procfile_workers import other_workers
-
-        return other_workers(fleet.backend, fleet.backend.deployed(), self.names)._asdict()
+    config: FunctionConfig
+    built: Built
+    settings: dict[str, Any]
+    hidden: tuple[str, ...]
+    options: tuple[str, ...]
 
 
-class Endpoints(FleetRequest):
-    """Return the URL, access and schedule of each of these functions that exists."""
+class Apply(_NewVersions):
+    """Start the deploy that has begun under this `id`. The fields are those of `DeployRequest`."""
 
-    do = "endpoints"
-    requires_remote_deploy = True
-    names: tuple[str, ...]
-    by: str = ""
-
-    def handle(self, fleet: FleetContext) -> object:
-        return endpoints_of(fleet.backend, self.names, checks_https=True)
-
-
-class PreviewEndpoints(Endpoints):
-    """Like `Endpoints`, but only for functions of previews that the caller may deploy."""
+    do = "apply"
+    id: str
+    functions: tuple[_Entry, ...] = Field(min_length=1)
+    project: ProjectScope | None = None
+    left_out: tuple[str, ...] = ()
+    canary_weight: float = Field(default=0.0, ge=0, le=1)
+    dry_run: bool = False
+    prune: bool = False
 
     def handle(self, fleet: FleetContext) -> object:
-        previews = {
-            name: spec.labels.get(PROJECT_LABEL, "")
-            for name, spec in fleet.backend.deployed().items()
-            if name in self.names and is_preview(spec.labels)
-        }
-        for preview_name in {*previews.values()}:
-            fleet.require_preview_permission(self.by, preview_name)
-        return endpoints_of(fleet.backend, [name for name in self.names if name in previews])
+        baseline, log = fleet.open_deploys.find(self.by, self.id)
+        key = self.key_type(fleet, self.by)
+        if self.prune:
+            key.require_pruning()
+        functions = []
+        for entry in self.functions:
+            try:
+                functions.append(key.authorize(self._function(entry), is_named=self.named))
+            except FunkerError as error:
+                log.add(events.to_json(events.Failed(error, entry.config.name)))
+        if len(functions) < len(self.functions):
+            log.finish()
+            return {}
+        request = DeployRequest(
+            functions=functions,
+            about=self.metadata(),
+            project=self.project,
+            is_named=self.named,
+            left_out=self.left_out,
+            canary_weight=self.canary_weight,
+            dry_run=self.dry_run,
+            prune=self.prune,
+            precondition=key.recheck,
+        )
+        fleet.deploys.start(
+            baseline.completed(request),
+            lambda event: log.add(events.to_json(self._visible(event))),
+            log,
+            outlives_call=True,
+        )
+        return {}
+
+    def _function(self, entry: _Entry) -> DesiredFunction:
+        name, project = entry.config.name, self.project
+        return DesiredFunction(
+            name,
+            entry.config,
+            origins.with_marks(entry.settings, entry.hidden),
+            (project.label or project.owners.get(name, "")) if project else "",
+            is_in_file=project is not None,
+            options=entry.options,
+            built=entry.built,
+        )
+
+    def _visible(self, event: events.Event) -> events.Event:
+        return event
+
+
+class ApplyPreview(Apply):
+    key_type = PreviewKey
+
+    def _visible(self, event: events.Event) -> events.Event:
+        """Hide the earlier values in a dry run: an operator may have given them to the preview."""
+        if not isinstance(event, events.Previewed):
+            return event
+        return events.Previewed(
+            [
+                change._replace(differences=tuple(map(_without_before, change.differences)))
+                for change in event.changes
+            ]
+        )
+
+
+def _without_before(difference: Difference) -> Difference:
+    return difference if difference.before is None else difference._replace(before=MASK)
+
+
+class Progress(_DeployRequest):
+    """Return the messages and events of an applied deploy, except the first `after`."""
+
+    do = "progress"
+    id: str
+    after: int = Field(ge=0)
+
+    def handle(self, fleet: FleetContext) -> object:
+        return fleet.open_deploys.find(self.by, self.id).log.after(self.after, PROGRESS_WAIT_S)
 
 
 class RmPreview(FleetRequest):
@@ -257,7 +268,7 @@ class RmPreview(FleetRequest):
     def handle(self, fleet: FleetContext) -> object:
         fleet.require_preview_permission(self.by, self.environment)
         for name, deploy in [*fleet.deploys.latest.items()]:
-            if deploy.request.project == self.environment and name not in self.keep:
+            if deploy.project == self.environment and name not in self.keep:
                 with fleet.backend.operations.hold("removal", name):  # ends a running deploy
                     fleet.deploys.cancel(name)
         functions = deployed_environment.functions_of(self.environment, fleet.backend.deployed())

@@ -31,15 +31,13 @@ from funker.protocol.key_permissions import DEPLOY, FLEET, PREVIEW
 from funker.protocol.messages import Call
 from funker.reconciler.api.context import FleetContext, FleetRequest
 from funker.reconciler.api.deploy_requests import (
+    Apply,
+    ApplyPreview,
     Begin,
     BeginPreview,
     Deploy,
     DeployPreview,
-    Endpoints,
-    LostOptions,
-    OtherWorkers,
-    PreviewEndpoints,
-    PreviewLostOptions,
+    Progress,
     RmPreview,
 )
 from funker.reconciler.api.function_requests import (
@@ -133,11 +131,10 @@ REQUESTS: Mapping[str, type[FleetRequest]] = {
         Restart,
         Versions,
         Rollback,
-        Begin,
         Deploy,
-        Endpoints,
-        LostOptions,
-        OtherWorkers,
+        Begin,
+        Apply,
+        Progress,
         Rm,
         Secrets,
         SecretSet,
@@ -146,17 +143,9 @@ REQUESTS: Mapping[str, type[FleetRequest]] = {
 }
 #: The requests of each restricted scope. A key can be granted a scope instead of the entire API.
 SCOPES: Mapping[str, Mapping[str, type[FleetRequest]]] = {
-    DEPLOY: {
-        request.do: request for request in (Begin, Deploy, Endpoints, OtherWorkers, LostOptions)
-    },
+    DEPLOY: {request.do: request for request in (Deploy, Begin, Apply, Progress)},
     PREVIEW: {
         request.do: request
-        for request in (
-            BeginPreview,
-            DeployPreview,
-            PreviewEndpoints,
-            PreviewLostOptions,
-            RmPreview,
-        )
+        for request in (DeployPreview, BeginPreview, ApplyPreview, Progress, RmPreview)
     },
 }

@@ -105,7 +105,7 @@ class Shop:
 
     def deploy(self, name: str, code: str, *options: str) -> None:
         source = self.machine.write(code, name)
-        self.machine.funker.ok("deploy", "--isolation", "process", *options, str(source))
+        self.machine.funker.ok("deploy", "--reset", "--isolation", "process", *options, str(source))
 
     def make_traffic(self) -> None:
         """Make some calls and jobs."""

@@ -69,7 +69,7 @@ class Site:
             functions[name] = settings | {"source": name}
         file = self.machine.sources / "funker.yaml"
         file.write_text(json.dumps({"name": "site", "functions": functions}))
-        self.machine.funker.ok("deploy", "-f", file, *options)
+        self.machine.funker.ok("deploy", "--reset", "-f", file, *options)
 
 
 class Client:

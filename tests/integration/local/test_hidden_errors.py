@@ -99,7 +99,7 @@ class Gateway:
         source.mkdir(exist_ok=True)
         (source / file).write_text(textwrap.dedent(code))
         (source / file).chmod(0o755)
-        self.machine.funker.ok("deploy", *options, source)
+        self.machine.funker.ok("deploy", "--reset", *options, source)
 
     def request(self, path, method="GET", token="", body=None, **headers):
         """Return the status, the headers and the body of the response as one text."""

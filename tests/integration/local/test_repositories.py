@@ -59,7 +59,7 @@ def test_a_restricted_app_that_other_machines_could_reach_is_refused(machine, ac
     machine.up()
 
     def deploy(host, *options):
-        return machine.funker("deploy", "-e", f"HOST={host}", *options, cwd=root)
+        return machine.funker("deploy", "--reset", "-e", f"HOST={host}", *options, cwd=root)
 
     refused = deploy("0.0.0.0", *access)
     assert refused.code

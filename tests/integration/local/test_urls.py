@@ -93,7 +93,7 @@ def test_deploy_and_rollback_warn_if_the_router_keeps_the_old_settings(machine: 
     funker = Funker(machine.environ)
     source = machine.write(ADD, "add")
     funker.ok("deploy", "--public", source)
-    funker.ok("deploy", source)
+    funker.ok("deploy", "--no-public", source)
     reconciler = machine.controller()["reconciler"]
     warning = "the reconciler isn't responding, so the old settings of add"
 

@@ -143,7 +143,13 @@ class User:
         return directory
 
     def deploy(self, name: str, code: str, *options: str) -> None:
-        self.run("deploy", self.source(name, code), *self.soak.deployment.ledger_options, *options)
+        self.run(
+            "deploy",
+            "--reset",
+            self.source(name, code),
+            *self.soak.deployment.ledger_options,
+            *options,
+        )
 
     def run(self, *words: str | Path, exit_code: int = 0, **options) -> str:
         """Run a command, and return its output. Raises `Failure` for another exit code."""

@@ -29,26 +29,19 @@ SERVERS = {
     FLEET: fleet_function.REQUESTS,
     **fleet_function.SCOPES,
 }
-DEPLOY_FIELDS = {
-    "config": {"name": "add", "image": "add:1"},
-    "image_name": "add:1",
-    "project": "shop",
-    "said": {"image": "add:1"},
-    "named": False,
-    "message": "a fix",
-    "commit": "1a2b3c",
-}
+CONFIG = {"name": "add", "image": "add:1"}
+ENTRY = {"config": CONFIG, "built": {}, "settings": {}, "hidden": [], "options": []}
 #: Arguments by parameter name. Other parameters get a value of their type.
 ARGUMENTS = {
     "after": "1d" * 16,
     "at": "2026-01-01T00:00:00Z",
     "begin": [{"name": "charge"}],
+    "config": CONFIG,
     "credential": "1d" * 32,
-    "deploys": [DEPLOY_FIELDS],
     "environment": "shop/preview/1",
     "events": [{"type": "orders.created"}],
     "failure": {"message": "boom"},
-    "fields": DEPLOY_FIELDS,
+    "entries": [ENTRY],
     "id": "1d" * 16,
     "patches": {"fraud check": True},
     "requests": [{"function": "add"}],
@@ -78,7 +71,8 @@ def test_the_server_accepts_the_request(build, with_options):
     arguments = {
         name: argument(parameter)
         for name, parameter in inspect.signature(build).parameters.items()
-        if with_options or parameter.default is parameter.empty
+        if parameter.kind is not parameter.VAR_KEYWORD
+        and (with_options or parameter.default is parameter.empty)
     }
     call = build(**arguments).call()
 

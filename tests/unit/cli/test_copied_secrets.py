@@ -11,7 +11,7 @@ import pytest
 
 from funker.backends.errors import DeployFailed
 from funker.cli import output
-from tests.ports import free_port
+from tests.unit.deploy.key_transport import controller  # noqa: F401
 from tests.unit.images.files.test_copy_warnings import write
 
 WARNING = "files that may hold secrets are copied into the function: tls.key. "
@@ -80,10 +80,8 @@ def test_a_failed_deploy_warns_too(run_cli, source_backend, monkeypatch, project
     assert len(warnings_in(err)) == 1
 
 
-def test_a_deploy_with_a_key_warns_before_it_builds(run_cli, source_backend, monkeypatch):
-    monkeypatch.setenv("FUNKER_ROUTER", f"tcp://127.0.0.1:{free_port()}")
-    fields = ("ROUTER_PUBLIC", "CLIENT_PUBLIC", "CLIENT_SECRET")
-    Path("ci.key").write_text("".join(f"{field}={'a' * 40}\n" for field in fields))
+@pytest.mark.usefixtures("controller")
+def test_a_deploy_with_a_key_warns_before_it_builds(run_cli, source_backend):
     _, _, err = run_cli("deploy", "site", "--key", "ci.key")
     assert "needs a registry" in err
     assert len(warnings_in(err)) == 1

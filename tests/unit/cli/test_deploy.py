@@ -140,18 +140,18 @@ def test_a_forgotten_build_secret_doesn_t_put_its_file_into_the_image(
 ):
     assert run_cli("deploy", ".", "--build-secret", "id=tok,src=tok.txt")[0] == 0
     before = fake_backend.deployed()
-    code, _, err = run_cli("deploy", ".")
+    code, _, err = run_cli("deploy", ".", "--reset")
     assert (code, "tok.txt was a build secret of the last deploy" in err) == (2, True)
     assert fake_backend.deployed() == before
-    assert run_cli("deploy", ".", "--keep")[0] == 0
+    assert run_cli("deploy", ".")[0] == 0
 
 
-def test_keep_refuses_to_build_without_a_kept_argument(
+def test_a_deploy_refuses_to_build_without_a_kept_argument(
     run_cli, fake_backend, with_dockerfile, monkeypatch
 ):
     monkeypatch.setenv("MOTTO", "Ship it")
     assert run_cli("deploy", ".", "--build-arg", "MOTTO")[0] == 0
     monkeypatch.delenv("MOTTO")
-    code, _, err = run_cli("deploy", ".", "--keep")
-    assert (code, "MOTTO comes from a variable that isn't set" in err) == (2, True)
-    assert run_cli("deploy", ".", "--keep", "--build-arg", "MOTTO=other")[0] == 0
+    code, _, err = run_cli("deploy", ".")
+    assert (code, "MOTTO is kept, and its variable isn't set" in err) == (2, True)
+    assert run_cli("deploy", ".", "--build-arg", "MOTTO=other")[0] == 0

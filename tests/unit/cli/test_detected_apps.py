@@ -93,11 +93,11 @@ def test_nothing_is_detected_where_a_deploy_knows_what_to_run(run_cli, files):
     assert not settings.keys() & {"port", "release_command"}
 
 
-def test_keep_follows_a_changed_procfile(run_cli, shop):
+def test_a_deploy_follows_a_changed_procfile(run_cli, shop):
     write({"Procfile": "web: a\nrelease: old"})
     run_cli("deploy", "--public")
     write({"Procfile": "web: a\nrelease: new"})
-    assert run_cli("deploy", "--keep")[0] == 0
+    assert run_cli("deploy")[0] == 0
     deployed = shop.deployed()["shop"]
     assert (deployed.release_command, deployed.public) == ("new", True)
 
@@ -131,29 +131,27 @@ def test_a_public_deploy_after_init_leaves_other_functions_alone(run_cli, shop):
     assert "add" in shop.deployed()
 
 
-def test_public_is_for_the_web_server_and_a_deploy_says_that_it_closes_it(run_cli, shop):
+def test_public_is_for_the_web_server_and_stays_until_a_deploy_closes_it(run_cli, shop):
     write({"Procfile": PROCFILE})
     run_cli("init")
     assert "warning" not in run_cli("deploy", "--public")[2]
     assert [name for name, spec in shop.deployed().items() if spec.public] == ["shop"]
-    for flags in (["--dry-run"], []):
-        err = run_cli("deploy", *flags)[2]
-        assert "shop is public, and this deploy closes it to visitors" in err
-        assert "set `public: true` for shop in funker.yaml" in err
-    run_cli("deploy", "--public")
-    assert "closes" not in run_cli("deploy", "--no-public")[2]
+    assert run_cli("deploy", "--dry-run")[0] == 0
+    assert ", private" in run_cli("deploy", "--no-public")[2]
+    assert not shop.deployed()["shop"].public
 
 
 @pytest.mark.parametrize("has_file", [True, False])
-def test_each_process_warns_of_the_options_that_it_loses(run_cli, has_file):
+def test_each_process_keeps_its_options(run_cli, shop, has_file):
     write({"Procfile": PROCFILE})
     if has_file:
         run_cli("init")
     assert run_cli("deploy", "-e", "A=b", "--mount", "source=dd,target=/data")[0] == 0
-    err = run_cli("deploy")[2]
-    for name in ("shop", "shop-mail"):
-        assert f"{name} loses options of its last deploy: --env A, --mount source=dd," in err
-    assert ("--keep" in err, "write them into funker.yaml" in err) == (not has_file, has_file)
+    assert run_cli("update", "shop-mail", "-e", "QUEUE=mail")[0] == 0
+    assert run_cli("deploy")[0] == 0
+    web, worker = (shop.deployed()[name] for name in ("shop", "shop-mail"))
+    assert (web.env, worker.env) == ({"A": "b"}, {"A": "b", "QUEUE": "mail"})
+    assert [mount.source for mount in (*web.mounts, *worker.mounts)] == ["dd", "dd"]
 
 
 @pytest.mark.parametrize("has_file", [True, False])
@@ -166,15 +164,30 @@ def test_requests_that_wake_nothing_are_set_only_for_the_web_server(run_cli, sho
     assert [name for name, spec in shop.deployed().items() if spec.no_wake_paths] == ["shop"]
 
 
-def test_keep_works_for_a_procfile_with_workers(run_cli, shop):
-    write({"Procfile": PROCFILE})
+def test_a_new_worker_gets_the_options_of_its_app(run_cli, shop):
+    write({"Procfile": "web: a"})
     run_cli("deploy", "--public", "-e", "A=b")
-    code, _, err = run_cli("deploy", "--keep")
-    assert (code, "loses" in err) == (0, False)
+    write({"Procfile": PROCFILE})
+    assert run_cli("deploy")[0] == 0
     assert (shop.deployed()["shop"].public, shop.deployed()["shop-mail"].env) == (True, {"A": "b"})
 
 
-def test_neither_an_option_that_moves_into_the_file_nor_an_edit_of_it_is_a_loss(run_cli):
+def test_an_update_of_an_app_reaches_its_workers_and_keeps_what_was_detected(run_cli, shop):
+    write({"Procfile": PROCFILE})
+    run_cli("deploy")
+    before = shop.deployed()["shop"]
+    assert run_cli("update", "shop", "--public", "-e", "A=b")[0] == 0
+    web, worker = (shop.deployed()[name] for name in ("shop", "shop-mail"))
+    assert (web.public, web.port, web.release_command) == (
+        True,
+        before.port,
+        before.release_command,
+    )
+    assert (worker.public, worker.env, worker.worker) == (False, {"A": "b"}, True)
+    assert run_cli("deploy", "--dry-run")[0] == 0
+
+
+def test_an_option_can_move_into_the_file(run_cli, shop):
     write({"Procfile": PROCFILE})
     run_cli("init")
     text = Path("funker.yaml").read_text()
@@ -182,8 +195,8 @@ def test_neither_an_option_that_moves_into_the_file_nor_an_edit_of_it_is_a_loss(
     run_cli("deploy", "-e", "A=b", "--mount", "source=dd,target=/data")
     mounts = "mounts: [{type: volume, target: /data, source: dd}]"
     write({"funker.yaml": text + f"defaults: {{env: {{A: b}}, {mounts}}}"})
-    code, _, err = run_cli("deploy")
-    assert (code, "loses" in err) == (0, False)
+    assert run_cli("deploy")[0] == 0
+    assert (shop.deployed()["shop"].env, len(shop.deployed()["shop"].mounts)) == ({"A": "b"}, 1)
 
 
 @pytest.mark.parametrize("has_file", [True, False])

@@ -10,11 +10,10 @@ import pytest
 
 from funker.backends.errors import DeployFailed, NoController, NodeUnavailable
 from funker.cli import session
-from funker.cli.canary_watch import _progress_line
-from funker.cli.commands import deploy
 from funker.cli.commands.jobs import group
 from funker.cli.views import preview_rows
 from funker.cli.views.function_status import LiveStatus
+from funker.deploy.canary_watch import _progress_line
 from funker.deploy.deployer import Deployer, StartedCanary
 from funker.names.canaries import canary_of
 from funker.protocol.key_permissions import JOBS, Key
@@ -124,7 +123,7 @@ def test_a_promoted_canary_does_not_hide_the_failure_of_another_function(run_cli
         return apply(deployer, plan)
 
     monkeypatch.setattr(Deployer, "apply", start_canary_or_fail)
-    monkeypatch.setattr(deploy, "watch_canaries", lambda *_: 0)
+    monkeypatch.setattr("funker.deploy.apply.watch_canaries", lambda *_: ())
     Path("funker.yaml").write_text("functions: {pay: {source: echo}, ship: {source: echo}}")
     assert run_cli("deploy", "--canary", "50%")[0] == 1
 
@@ -150,7 +149,10 @@ def test_keys_rm_says_if_a_router_may_still_accept_the_key(
 
 @pytest.mark.usefixtures("directory", "fake_backend")
 def test_a_dry_run_shows_that_a_deploy_would_unpin_a_function(run_cli):
-    assert [run_cli("deploy", "echo", *words)[0] for words in ((), ("--dry-run",))] == [0, 0]
+    assert [run_cli("deploy", "echo", *words)[0] for words in (["--reset"], ["--dry-run"])] == [
+        0,
+        0,
+    ]
     run_cli("scale", "echo=0")
     assert run_cli("deploy", "echo", "--dry-run")[:2] == (3, "~ echo\n    pinned: true → false\n")
 

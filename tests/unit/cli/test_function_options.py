@@ -22,7 +22,17 @@ def options_of(command):
 
 @pytest.mark.parametrize("command", ["run", "dev"])
 def test_run_and_dev_accept_all_function_options_of_deploy(command):
-    deploy_only = {"--image", "--keep", "--subnet", "--update", "-u", "-o", "--output", "--json"}
+    deploy_only = {
+        "--image",
+        "--reset",
+        "--unset",
+        "--subnet",
+        "--update",
+        "-u",
+        "-o",
+        "--output",
+        "--json",
+    }
     deploy_only |= {
         "-f",
         "--file",
@@ -63,13 +73,13 @@ def test_options_become_the_fields_of_a_config(tmp_path):
 
 
 def test_a_file_of_variables_is_read_once_since_it_may_be_a_pipe(run_cli, fake_backend, tmp_path):
-    """`--keep` needs the variables before the deploy, and may not read the file twice."""
+    """A deploy may select its functions twice, and may not read the file twice."""
     assert run_cli("deploy", "--image", "add:1", "add", "-e", "OLD=1")[0] == 0
     pipe = tmp_path / "pipe"
     os.mkfifo(pipe)
     writer = threading.Thread(target=pipe.write_text, args=["NEW=2\n"])
     writer.start()
-    code, _, err = run_cli("deploy", "--keep", "--image", "add:1", "add", "--env-file", str(pipe))
+    code, _, err = run_cli("deploy", "--image", "add:1", "add", "--env-file", str(pipe))
     writer.join()
     assert code == 0, err
     assert fake_backend.inspect("add")["settings"]["env"] == {"OLD": "1", "NEW": "2"}
@@ -80,5 +90,5 @@ def test_a_deploy_prints_the_url_and_whether_it_is_public(run_cli, fake_backend)
     assert "funker up --http" in run_cli(*deploy)[2]
     fake_backend.address = "10.0.0.1:80"
     assert "http://10.0.0.1:80/function/add   # public\n" in run_cli(*deploy)[2]
-    private = run_cli("deploy", "--image", "add:1", "add")[2]
+    private = run_cli("deploy", "--no-public", "--image", "add:1", "add")[2]
     assert "http://10.0.0.1:80/function/add   # private, needs a token\n" in private

@@ -143,7 +143,7 @@ def test_ls_marks_what_needs_attention_and_warns_once(run_cli, set_status):
 
 
 def test_ls_and_inspect_show_the_scaling_state(run_cli, fake_backend, set_status):
-    run_cli("deploy", "--image", "add:1", "add")
+    run_cli("deploy", "--reset", "--image", "add:1", "add")
     run_cli("scale", "add=3")
     saturation = "the engine starts no more than 3.5 replicas a second: see `--isolation process`"
     scaling = {"min": 1, "max": 20, "wanted": 3, "reason": "load 2.1", "saturated": saturation}

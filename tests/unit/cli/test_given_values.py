@@ -154,7 +154,7 @@ def test_both_values_of_a_repeatable_setting_reach_the_function(
         ),
         ("-e A=old -e B=1 -eA=new", "--env sets A more than once. The last value counts"),
         ("--ulimit as=1g --ulimit as=2g", "--ulimit sets as more than once. The last value counts"),
-        ("-e A=1 -e A=1 --keep --keep", ""),
+        ("-e A=1 -e A=1 --reset --reset", ""),
         ("-m --port --port 1", ""),
         ("--port 1 -- --port 2", ""),
     ],

@@ -1,4 +1,4 @@
-"""Every function setting survives `deploy --keep`, `rollback` and `rebuild`, except wider access.
+"""Every setting survives `deploy`, `update`, `rollback` and `rebuild`, except wider access.
 
 The cases are those of `tests/vectors/function_settings.json`, which has to contain every row of the
 table of settings.
@@ -22,11 +22,13 @@ from funker.backends.swarm.services.store import SwarmStore
 from funker.deploy.rollback_spec import with_access_limit
 from funker.images.builder import Image
 from funker.images.source import git_command
+from funker.project.kept_options import previous_of
+from funker.project.setting_items import KEYED_FIELDS, items_of
 from funker.spec import FunctionSpec
 from funker.spec.access import FIELDS as ACCESS_FIELDS
 from funker.spec.access import Access
 from funker.spec.settings_table import SETTINGS
-from funker.spec.versions import without_version_labels
+from funker.spec.versions import is_same, without_version_labels
 from tests import command_tree
 from tests.unit.backends.swarm.fake_swarm import FakeSwarm
 from tests.unit.cli.conftest import RunCli
@@ -36,6 +38,7 @@ from tests.unit.spec.test_settings_table import CASES, FILE, SWARM
 
 NETWORK_NAMES = {identity: name for name, identity in SWARM.networks.items()}
 
+BUILD_FLAGS = {row.flag for row in SETTINGS.values() if row.group == "Source and build"}
 #: These apply to one deploy, like `--update`.
 FOR_ONE_DEPLOY = ("--pull", "--workflow --no-replay-check", "--workflow --no-url-check")
 every_setting = pytest.mark.parametrize(
@@ -62,6 +65,10 @@ class Function:
         code, _, err = self._run_cli("deploy", *self.origin, "shop", *shlex.split(options))
         assert code == 0, err
         return "\n".join(line for line in err.splitlines() if line.startswith("warning: "))
+
+    def update(self, options: str) -> None:
+        code, _, err = self._run_cli("update", "shop", *shlex.split(options))
+        assert code == 0, err
 
 
 @pytest.fixture
@@ -95,18 +102,109 @@ def shop(
     return function
 
 
+def behaviour(spec: FunctionSpec) -> FunctionSpec:
+    """Return the spec without the labels that say how it came about."""
+    about = ("io.funker.said", "io.funker.origins")
+    labels = without_version_labels(spec).labels
+    labels = {name: text for name, text in labels.items() if name not in about}
+    return spec.changed(labels=labels, replicas=1 if spec.scale else spec.replicas)
+
+
 @every_setting
-def test_keep_deploys_the_same_function(shop: Function, options: str) -> None:
+def test_a_deploy_keeps_each_setting_that_it_does_not_name(shop: Function, options: str) -> None:
     shop.deploy(options)
     first = (shop.spec, shop.build)
-    assert "loses" not in shop.deploy("--keep")
+    shop.deploy()
     assert (shop.spec, shop.build) == first
 
 
+@every_setting
+def test_an_update_keeps_each_setting_that_it_does_not_name(shop: Function, options: str) -> None:
+    shop.deploy(options)
+    first = (behaviour(shop.spec), shop.build)
+    shop.build = {}
+    shop.update("--label later=1")
+    assert shop.spec.labels["later"] == "1"
+    shop.update("--unset label=later")
+    assert (behaviour(shop.spec), shop.build) == (first[0], {})
+    shop.deploy()
+    assert (behaviour(shop.spec), shop.build) == first
+
+
+def removals_of(spec: FunctionSpec, *, except_for: str = "") -> str:
+    items = items_of(previous_of(spec).settings).values()
+    return shlex.join(f"--unset={item.option}" for item in items if item.field != except_for)
+
+
+@every_setting
+def test_a_deploy_removes_each_setting_that_it_unsets(shop: Function, options: str) -> None:
+    shop.deploy()
+    plain = (behaviour(shop.spec), shop.build)
+    shop.deploy(options)
+    shop.deploy(removals_of(shop.spec))
+    assert (behaviour(shop.spec), shop.build) == plain
+
+
+@every_setting
+def test_an_update_sets_and_removes_each_setting_that_needs_no_build(
+    shop: Function, run_cli: RunCli, options: str
+) -> None:
+    words = shlex.split(options)
+    if BUILD_FLAGS & {*words}:
+        assert run_cli("update", "shop", *words)[0] == 2
+        return
+    # Whether the code is a web server or a worker is part of its image.
+    kind = "--port 1" if "--port" in words else "--worker" if "--worker" in words else ""
+    shop.deploy(f"{kind} {options}")
+    expected = behaviour(shop.spec)
+    shop.deploy(f"--reset {kind}")
+    plain = behaviour(shop.spec)
+    shop.update(options)
+    assert behaviour(shop.spec) == expected
+    removals = removals_of(shop.spec, except_for=kind[2:].removesuffix(" 1"))
+    if "description" in removals:  # without it, the handler's docstring applies
+        assert run_cli("update", "shop", *shlex.split(removals))[0] == 2
+        shop.update("--unset internet --unset tool")
+        assert (shop.spec.internet, shop.spec.may_call) == (True, plain.may_call)
+        return
+    shop.update(f"{kind} {removals or '--unset public'}")
+    assert behaviour(shop.spec) == plain
+
+
+@pytest.mark.parametrize(
+    ("first", "change"),
+    [
+        ("", "--port 80"),
+        ("", "--worker"),
+        ("--build-command make", "--unset build-command"),
+        ("--build-command make", "-e VITE_API=b"),
+        ("--build-command 'make $MODE' -e MODE=a", "--unset env=MODE"),
+    ],
+)
+def test_an_update_refuses_a_change_that_needs_a_build(
+    shop: Function, run_cli: RunCli, first: str, change: str
+) -> None:
+    shop.deploy(first)
+    before = shop.spec
+    code, _, err = run_cli("update", "shop", *shlex.split(change))
+    assert (code, shop.spec) == (2, before)
+    assert "funker deploy" in err
+    shop.update("-e DATABASE_URL=b")
+
+
+def test_an_error_about_a_kept_setting_says_how_to_remove_it(
+    shop: Function, run_cli: RunCli
+) -> None:
+    shop.deploy("--isolation process --slots 4")
+    for command in (["deploy", *shop.origin], ["update"]):
+        code, _, err = run_cli(*command, "shop", "--isolation", "container")
+        assert (code, "`--unset slots` removes it" in err) == (2, True)
+
+
 @pytest.mark.parametrize("option", ["--no-replay-check", "--no-url-check"])
-def test_keep_does_not_skip_a_check_again(shop: Function, option: str) -> None:
+def test_a_check_is_skipped_for_one_deploy(shop: Function, option: str) -> None:
     shop.deploy(option)
-    assert "loses" not in shop.deploy("--keep")
+    shop.deploy()
     assert "_check" not in shop.spec.labels.get("io.funker.said", "")
 
 
@@ -116,19 +214,10 @@ def test_a_value_after_the_replay_check_names_no_function(shop: Function, run_cl
 
 
 @every_setting
-def test_a_lost_setting_is_reported_and_a_rollback_restores_it(
-    shop: Function, run_cli: RunCli, options: str
-) -> None:
-    def behaviour() -> tuple[FunctionSpec, dict[str, Any]]:
-        labels = {name: text for name, text in shop.spec.labels.items() if name != "io.funker.said"}
-        return shop.spec.changed(labels=labels), shop.build
-
+def test_a_rollback_restores_each_setting(shop: Function, run_cli: RunCli, options: str) -> None:
     shop.deploy(options)
     first = shop.spec
-    with_options = behaviour()
-    warnings = shop.deploy()
-    assert "loses options" in warnings or behaviour() == with_options
-    shop.deploy("--env LATER=1")
+    shop.deploy("--reset --env LATER=1")
     assert run_cli("rollback", "shop", "1")[0] == 0
     assert shop.spec == with_access_limit(first, Access())
 
@@ -152,19 +241,19 @@ def test_a_rollback_in_either_direction_ends_with_the_narrower_access(
     shop.origin = ["--image", "nginx"]
     accesses = {}
     for number, options in enumerate((wide, narrow) if is_narrowed else (narrow, wide), start=1):
-        shop.deploy(f"--port 80 --env NUMBER={number} {options}")
+        shop.deploy(f"--reset --port 80 --env NUMBER={number} {options}")
         accesses[options] = Access.of(shop.spec)
     assert accesses[wide].beyond(accesses[narrow])
     assert run_cli("rollback", "shop")[0] == 0
     assert (Access.of(shop.spec), shop.spec.env) == (accesses[narrow], {"NUMBER": "1"})
-    shop.deploy("--keep")
+    shop.deploy()
     assert Access.of(shop.spec) == accesses[narrow]
 
 
 @every_setting
 def test_a_rollback_never_widens_access(shop: Function, run_cli: RunCli, options: str) -> None:
     shop.deploy(options)
-    shop.deploy("--allow-ip 198.51.100.1")
+    shop.deploy("--reset --allow-ip 198.51.100.1")
     before = Access.of(shop.spec)
     assert run_cli("rollback", "shop", "1")[0] == 0
     assert Access.of(shop.spec).beyond(before) == []
@@ -173,7 +262,9 @@ def test_a_rollback_never_widens_access(shop: Function, run_cli: RunCli, options
 @pytest.mark.parametrize(
     "option", [option for option, row in SETTINGS.items() if row.unit == "texts"]
 )
-def test_keep_adds_to_a_repeatable_setting_like_a_second_flag(shop: Function, option: str) -> None:
+def test_a_repeatable_option_adds_a_named_item_and_replaces_any_other_list(
+    shop: Function, option: str
+) -> None:
     row = SETTINGS[option]
     template = REPEATABLE[option]
     values = [template.format(11), template.format(22)] if isinstance(template, str) else template
@@ -184,21 +275,20 @@ def test_keep_adds_to_a_repeatable_setting_like_a_second_flag(shop: Function, op
     if option in ("build_arg", "build_secret"):
         Path(shop.origin[0], "Dockerfile").write_text("FROM funker-python\n")
     first, second = (f"{kind} {row.flag} {shlex.quote(value)}" for value in values)
-    shop.deploy(second if row.is_replaced_by_keep else f"{first} {second}")
-    expected = shop.spec
-    shop.deploy(first)
-    warnings = shop.deploy(f"--keep {second}")
-    assert shop.spec == expected
-    assert (f"`{row.flag}` replaces the earlier values" in warnings) == (option == "http_host")
+    shop.deploy(f"{first} {second}" if row.field in KEYED_FIELDS else second)
+    expected = behaviour(shop.spec)
+    shop.deploy(f"--reset {first}")
+    shop.deploy(second)
+    assert is_same(shop.spec, expected)
 
 
-def test_keep_adds_to_the_settings_that_a_file_has_written_differently(shop: Function) -> None:
+def test_options_add_to_the_settings_of_a_file_that_is_gone(shop: Function) -> None:
     file = Path(shop.origin[0]) / "funker.yaml"
     file.write_text("ulimits: {nofile: 64}\npublic_paths: /a\n")
     shop.deploy()
     file.unlink()
-    shop.deploy("--keep --ulimit nproc=8 --public-path /b")
-    assert (shop.spec.ulimits, shop.spec.public_paths) == ({"nofile": 64, "nproc": 8}, ("/a", "/b"))
+    shop.deploy("--ulimit nproc=8")
+    assert (shop.spec.ulimits, shop.spec.public_paths) == ({"nofile": 64, "nproc": 8}, ("/a",))
 
 
 def test_pull_applies_to_one_deploy(shop: Function) -> None:
@@ -206,7 +296,7 @@ def test_pull_applies_to_one_deploy(shop: Function) -> None:
     first = (shop.spec, shop.build)
     shop.deploy("--pull")
     assert (shop.spec, "pull=True" in shop.build["source"]) == (first[0], True)
-    assert shop.deploy("--keep") == ""
+    assert shop.deploy() == ""
     assert (shop.spec, shop.build) == first
 
 

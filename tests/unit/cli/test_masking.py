@@ -9,15 +9,12 @@ from pathlib import Path
 import pytest
 
 from funker.backends.errors import DeployFailed
-from funker.cli.session import Session
-from funker.deploy import remote
-from funker.deploy.deployer import Deployer
 from funker.images.build_log import describe_step
 from funker.progress_log import report_progress, report_warning
 from funker.project import origins
-from funker.reconciler.api.background_deploys import DeployOptions
 from funker.spec.parse.masking import NAMING_FIELDS
 from funker.spec.settings_table import SETTINGS
+from tests.unit.deploy.key_transport import controller  # noqa: F401
 
 MARKER = "zq7marker"
 #: The ways in which a variable's value gets into a function: settings in its file, and flags.
@@ -83,8 +80,8 @@ def test_no_command_prints_a_value_from_a_variable(run_cli, app, route):
         run_all(DIFF)
         for command in [DIFF, [*app(*ROUTES[route]), "--dry-run"]]:
             assert MARKER in run_cli(*command, "--show-secrets")[1], command
-    run_all([*app(), "--keep", "--timeout", "6s"], DIFF)
-    run_all([*app(), "--dry-run"], app(), DIFF, ["rollback", "app"], DIFF)
+    run_all([*app(), "--timeout", "6s"], DIFF)
+    run_all([*app(), "--reset", "--dry-run"], [*app(), "--reset"], DIFF, ["rollback", "app"], DIFF)
 
 
 def test_values_that_are_written_in_the_file_or_typed_are_shown(run_cli, app):
@@ -105,7 +102,7 @@ def test_values_that_are_written_in_the_file_or_typed_are_shown(run_cli, app):
     assert [line.strip() for line in lines] == expected
     run_cli(*deploy("new", value="2"))
     assert run_cli("diff", "app")[1].splitlines() == expected
-    run_cli(*app(), "--keep", "--env", "A=newer")
+    run_cli("update", "app", "--env", "A=newer")
     assert run_cli("diff", "app")[1] == "env.A: new → newer\n"
 
 
@@ -152,7 +149,7 @@ def test_values_of_unknown_origin_are_masked(run_cli, fake_backend, app, label):
     elif label != "unchanged":
         labels[origins.LABEL] = label
     fake_backend.deploy(spec.changed(labels=labels, env={"A": MARKER}, release_command=MARKER))
-    for command in (DIFF, [*app(), "--dry-run"], [*app(), "--keep", "--timeout", "6s"], app()):
+    for command in (DIFF, [*app(), "--dry-run"], [*app(), "--timeout", "6s"], app()):
         assert MARKER not in "".join(run_cli(*command)[1:]), command
     assert "timeout: 5s → 6s\n" in run_cli("diff", "app", "2", "3")[1]
 
@@ -229,7 +226,7 @@ def test_what_a_build_or_a_backend_reports_is_masked(
     monkeypatch.setattr(fake_backend, "prepare", build)
     Path("app/Dockerfile").write_text("FROM scratch\nEXPOSE 80\nCMD serve")
     words = app(f"{settings}\nport: 80", flags, value=value)
-    for outcome, command in ((warn, words), (fail, ["deploy", "app", "--keep", "--timeout", "6s"])):
+    for outcome, command in ((warn, words), (fail, ["deploy", "app", "--timeout", "6s"])):
         monkeypatch.setattr(fake_backend, "deploy", outcome)
         printed = "".join(run_cli(*command, "--json")[1:])
         assert "RUN login (hidden)" in printed
@@ -252,29 +249,13 @@ def test_a_project_s_secret_from_a_variable_is_masked_in_errors(
     assert "invalid token: (hidden)" in run_cli("deploy")[2]
 
 
-@pytest.mark.parametrize(("sends_paths", "literal"), [(True, "written"), (False, "(hidden)")])
-def test_a_deploy_with_a_key_passes_the_origins_on(
-    run_cli, fake_backend, app, monkeypatch, sends_paths, literal
-):
-
-    def apply(_, plan):
-        fields = json.loads(remote.fleet_api.deploy(plan.fields, wait=True).call().body)
-        if not sends_paths:  # like an earlier release
-            del fields["said"]["hidden_paths"]
-        del fields["do"]
-        request = DeployOptions(**fields)
-        return Deployer(fake_backend).deploy(request.desired_function(request.config, None, None))
-
-    monkeypatch.setattr(Session, "build_backend", lambda _: fake_backend)
-    monkeypatch.setattr(remote, "read_client_keys", str)
-    monkeypatch.setattr(remote, "open_transport", lambda _: fake_backend.router)
-    monkeypatch.setattr(remote.KeyDeployer, "apply", apply)
-    monkeypatch.setattr(remote.KeyDeployer, "endpoints", lambda *_: [])
+@pytest.mark.usefixtures("controller")
+def test_a_deploy_with_a_key_passes_the_origins_on(run_cli, fake_backend, app):
     deploy = app('env: {A: written, B: "${DOTENV}"}')
     code, _, err = run_cli(*deploy, "--key", "ci.key", "--registry", "registry.example")
     assert code == 0, err
     removed = run_cli(*app(), "--dry-run")[1]
-    assert f"env.A: {literal} →" in removed
+    assert "env.A: written →" in removed
     assert "env.B: (hidden) →" in removed
     assert fake_backend.specs["app"].env["B"] == f"{MARKER}1"
 

@@ -24,12 +24,12 @@ def deploy(run_cli, fake_backend):
     ],
 )
 def test_scaling_flags_set_the_scale_policy(deploy, fake_backend, flags, scale, wanted):
-    code, _, err = deploy(*flags)
+    code, _, err = deploy("--reset", *flags)
     assert code == 0, err
     function = fake_backend.find("add")
     assert (function.spec.scale, function.wanted) == (scale, wanted)
     scaling_text = f" (scales from {scale.min} to {scale.max})" if scale else ""
-    assert f"{wanted} replica{'' if wanted == 1 else 's'} of add:1{scaling_text}. Call it:" in err
+    assert f"{wanted} replica{'' if wanted == 1 else 's'} of add:1{scaling_text}, private." in err
 
 
 def test_call_flags_set_the_call_policy(deploy, fake_backend):
@@ -37,7 +37,7 @@ def test_call_flags_set_the_call_policy(deploy, fake_backend):
     assert fake_backend.find("add").spec.calls == CallPolicy(
         idempotent=True, retries=3, backoff=1.0
     )
-    assert deploy("--max-inflight", "2")[0] == 0
+    assert deploy("--reset", "--max-inflight", "2")[0] == 0
     assert fake_backend.find("add").spec.calls == CallPolicy(max_inflight=2)
 
 
@@ -121,7 +121,7 @@ def test_scale_pins_the_replica_count_and_auto_unpins_it(run_cli, deploy, fake_b
 
 
 def test_a_deploy_unpins_the_replica_count_with_a_warning(run_cli, deploy, fake_backend):
-    deploy()
+    deploy("--reset")
     run_cli("scale", "add=8")
     code, _, err = deploy()
     assert code == 0

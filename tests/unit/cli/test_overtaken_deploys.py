@@ -3,15 +3,16 @@
 import pytest
 
 from funker.cli.commands import build
+from funker.deploy.baseline import Baseline
 from funker.spec.canary import as_canary
+from tests.unit.deploy.key_transport import controller, with_and_without_a_key  # noqa: F401
 
 #: By name, the other command's words after the source and the name, or None for `rm`.
-OTHERS = {"closes": ["--keep", "--no-public"], "edits": ["--keep", "-e", "B=2"], "removes": None}
+OTHERS = {"closes": ["--no-public"], "edits": ["-e", "B=2"], "removes": None}
 
 
 @pytest.fixture
-def deploy(run_cli, fake_backend, write_function):
-    fake_backend.up({})  # a canary needs a controller
+def deploy(run_cli, controller, write_function):  # noqa: F811
     source = write_function("def handle(): pass")
     return lambda *words: run_cli("deploy", str(source), "shop", *words)
 
@@ -27,18 +28,12 @@ def before_the_next_call(monkeypatch, owner, name, action):
     monkeypatch.setattr(owner, name, replacement)
 
 
-@pytest.mark.parametrize(
-    ("words", "other", "phase"),
-    [
-        *(("--keep", other, phase) for other in OTHERS for phase in ("fetch", "build")),
-        *(("--keep --canary 10%", other, "build") for other in ("closes", "edits")),
-        ("--public", "closes", "build"),
-        ("--public --canary 10%", "closes", "build"),
-        ("--public", "removes", "build"),
-    ],
-)
-def test_a_deploy_fails_instead_of_undoing_the_other_command(
-    deploy, fake_backend, monkeypatch, words, other, phase
+@with_and_without_a_key
+@pytest.mark.parametrize("words", ["", "--public", "--reset", "--canary 10%"])
+@pytest.mark.parametrize("other", OTHERS)
+@pytest.mark.parametrize("phase", ["fetch", "build"])
+def test_a_deploy_fails_instead_of_undoing_a_later_command(
+    deploy, fake_backend, monkeypatch, key, words, other, phase
 ):
     assert deploy("--public")[0] == 0
     left = []
@@ -52,25 +47,63 @@ def test_a_deploy_fails_instead_of_undoing_the_other_command(
 
     hook = (build, "fetch_source") if phase == "fetch" else (fake_backend, "prepare")
     before_the_next_call(monkeypatch, *hook, overtake)
-    code, _, err = deploy(*words.split(), "-e", "A=1")
+    code, _, err = deploy(*key, *words.split(), "-e", "A=1")
     assert code == 1, err
     assert "by another command" in err or "was removed" in err
     assert [fake_backend.deployed()] == left
 
 
-def test_a_deploy_with_all_its_options_replaces_the_other_version_and_says_so(
-    deploy, fake_backend, monkeypatch
+@pytest.fixture
+def earlier_deploy(deploy, fake_backend, monkeypatch):
+    """Lets a deploy with these options, which has begun earlier, land during the next build."""
+
+    def land(words):
+        original = Baseline.__init__
+
+        def begin_earlier(self, backend):
+            original(self, backend)
+            self.started -= 1
+
+        with monkeypatch.context() as patch:
+            patch.setattr(Baseline, "__init__", begin_earlier)
+            assert deploy(*words)[0] == 0
+
+    return lambda method, *words: before_the_next_call(
+        monkeypatch, fake_backend, method, lambda: land(words)
+    )
+
+
+@with_and_without_a_key
+def test_a_deploy_replaces_the_version_of_an_earlier_one_and_says_so(
+    deploy, earlier_deploy, fake_backend, key
 ):
-    assert deploy("--public")[0] == 0
-    before_the_next_call(monkeypatch, fake_backend, "prepare", lambda: deploy(*OTHERS["edits"]))
-    code, _, err = deploy("--public", "-e", "A=1")
-    assert (code, fake_backend.deployed()["shop"].env) == (0, {"A": "1"})
+    assert deploy("-e", "A=1")[0] == 0
+    earlier_deploy("prepare", "-e", "A=2")
+    code, _, err = deploy(*key, "-e", "A=3")
+    assert (code, fake_backend.deployed()["shop"].env) == (0, {"A": "3"})
     assert "warning: shop was changed by another command since this deploy began" in err
 
 
-def test_keep_warns_if_there_is_no_function_to_keep_options_of(deploy):
-    assert "shop isn't deployed, so `--keep` has no options to keep" in deploy("--keep")[2]
-    assert "warning" not in deploy("--keep")[2]
+@with_and_without_a_key
+@pytest.mark.parametrize("words", ["-e B=2", "--timeout 7s", "--unset env=A", "--no-public"])
+def test_a_deploy_never_undoes_an_option_of_an_earlier_one(
+    deploy, earlier_deploy, fake_backend, key, words
+):
+    assert deploy("-e", "A=1", "--public")[0] == 0
+    earlier_deploy("prepare", *words.split())
+    code, _, err = deploy(*key, "-e", "C=3")
+    assert (code, "by another command" in err) == (1, True)
+    assert "C" not in fake_backend.deployed()["shop"].env
+
+
+def test_an_update_fails_if_any_other_version_has_landed_since_it_began(
+    deploy, earlier_deploy, run_cli, fake_backend
+):
+    assert deploy()[0] == 0
+    earlier_deploy("image_volumes", "-e", "A=2")
+    code, _, err = run_cli("update", "shop", "-e", "A=1")
+    assert (code, "by another command" in err) == (1, True)
+    assert fake_backend.deployed()["shop"].env == {"A": "2"}
 
 
 @pytest.mark.parametrize(("variable", "warns"), [("A=canary", False), ("A=other", True)])
@@ -79,7 +112,7 @@ def test_a_deploy_says_that_it_removes_the_canary_of_another_version(
 ):
     assert deploy("-e", "A=canary")[0] == 0
     canary = as_canary(fake_backend.deployed()["shop"], 0.5)
-    assert deploy()[0] == 0
+    assert deploy("--reset")[0] == 0
     fake_backend.deploy(canary)
     code, _, err = deploy("-e", variable)
     assert (code, canary.name in fake_backend.deployed()) == (0, False)

@@ -51,7 +51,7 @@ def test_all_functions_of_the_file_are_deployed(run_cli, shop):
     assert {*shop.deployed()} == {"add", "echo", "thumb", "resize"}
     assert shop.deployed()["thumb"].timeout == 9, "a flag is for all, and comes last"
     assert shop.versions("thumb")[0].about.message == "first"
-    assert run_cli("deploy")[2].count("updated") == 2
+    assert run_cli("deploy", "--reset")[2].count("updated") == 2
     assert "2 functions unchanged" in run_cli("deploy")[2]
 
 

@@ -192,11 +192,11 @@ def test_a_rollback_keeps_credentials_and_restores_other_variables(
     monkeypatch.setenv("FROM_SHELL", "a value from the shell")
     expected = {"new": ({}, ["new"])}
     for name, options in (("first", first), ("second", second)):
-        ok("deploy", "--image", name, "a", *options.split())
+        ok("deploy", "--reset", "--image", name, "a", *options.split())
         expected[name] = values()
     assert ("the current value of" in ok("rollback", "a")) == (restored != "first")
     assert values() == expected[restored]
-    ok("deploy", "--image", "first", "a", "--keep")
+    ok("deploy", "--image", "first", "a")
     assert values() == expected[restored]
 
 
@@ -212,7 +212,7 @@ def test_a_rollback_of_an_app_keeps_its_credentials_and_its_access(ok, fake_back
     Path("Procfile").write_text(WEB + MAIL)
     Path("app.json").write_text('{"formation": {"mail": {}}}')
     ok("deploy", "-e", "MODE=good", "-e", "PASSWORD=revoked", "--public")
-    ok("deploy", "-e", "MODE=bad", "-e", "PASSWORD=new")
+    ok("deploy", "-e", "MODE=bad", "-e", "PASSWORD=new", "--no-public")
     assert "shop: the narrower access stays, without `--public`" in ok("rollback", *names)
     assert not fake_backend.specs["shop"].public
     for name in names or ("shop", "shop-mail"):

@@ -5,12 +5,16 @@ from __future__ import annotations
 import pytest
 
 from funker.backends.errors import DeployFailed, Overtaken
-from funker.deploy.deployer import Deployer
+from funker.deploy import smoke_tests
+from funker.deploy.deployer import Deployer, Plan
+from funker.deploy.request import DeployRequest
 from funker.names.canaries import canary_of
 from funker.progress_log import progress_handler
+from funker.project.reader import DesiredFunction
 from funker.spec import FunctionConfig, FunctionSpec
 from funker.spec.canary import as_canary
 from funker.spec.rollout import RolloutRecord, canary_id
+from funker.spec.versions import NO_DEPLOY_INFO
 from tests.unit.cli.fake_backend import FakeBackend
 
 BUILT = "funker/add:0123456789ab"
@@ -18,6 +22,12 @@ LOCAL = FunctionSpec(name="add", image=f"sha256:{'a' * 64}", image_name=BUILT)
 PUSHED = LOCAL.changed(image=f"reg/add@sha256:{'b' * 64}")
 NEW = FunctionSpec(name="add", image=f"sha256:{'c' * 64}")
 WITH_CHECKS = FunctionConfig(name="add", image=NEW.image, checks=("x=1 => 1",))
+
+
+def apply(deployer, spec, config=None):
+    config = config or FunctionConfig(name="add", image=spec.image)
+    function = DesiredFunction("add", config, {})
+    return deployer.apply(Plan(function, spec, NO_DEPLOY_INFO, (), is_change=True))
 
 
 @pytest.mark.parametrize(
@@ -35,19 +45,22 @@ def test_the_same_source_is_redeployed_only_to_replace_a_local_image_with_a_push
     backend.specs["add"] = before
     deployer = Deployer(backend)
     monkeypatch.setattr(deployer, "_list_serving", lambda: {"add": backend.find("add")})
-    assert deployer.deploy_spec(wanted).outcome == outcome
+    assert apply(deployer, wanted).outcome == outcome
 
 
 @pytest.mark.parametrize("error", [DeployFailed("the check has failed"), KeyboardInterrupt()])
-def test_a_failed_or_interrupted_check_keeps_the_old_version_and_leaves_no_canary(error):
-    def check(*_):
+def test_a_failed_or_interrupted_check_keeps_the_old_version_and_leaves_no_canary(
+    error, monkeypatch
+):
+    def check(*_, **__):
         assert canary_of("add") in backend.deployed()
         raise error
 
     backend = FakeBackend()
     backend.deploy(LOCAL)
+    monkeypatch.setattr(smoke_tests, "check", check)
     with pytest.raises(type(error)):
-        Deployer(backend, check=check).deploy_spec(NEW, WITH_CHECKS)
+        apply(Deployer(backend), NEW, WITH_CHECKS)
     assert backend.deployed() == {"add": LOCAL}
 
 
@@ -61,7 +74,8 @@ def test_a_failed_or_interrupted_check_keeps_the_old_version_and_leaves_no_canar
         ({"public": True}, {}, 0.0, ""),
     ],
 )
-def test_a_canary_with_narrower_access_warns_before_it_starts(old, new, weight, lost):
+def test_a_canary_with_narrower_access_warns_before_it_starts(old, new, weight, lost, monkeypatch):
+    monkeypatch.setattr(smoke_tests, "check", lambda *_, **__: None)
     backend = FakeBackend()
     backend.deploy(LOCAL.changed(**old))
     warnings = []
@@ -71,10 +85,12 @@ def test_a_canary_with_narrower_access_warns_before_it_starts(old, new, weight, 
         warnings.append(text)
 
     with progress_handler(str, warn=warn):
-        Deployer(backend, canary_weight=weight).deploy_spec(NEW.changed(**new), WITH_CHECKS)
+        apply(
+            Deployer(backend, DeployRequest(canary_weight=weight)), NEW.changed(**new), WITH_CHECKS
+        )
     expected = (
-        f"the canary has narrower access, without {lost}. Once it starts, that closes add for all "
-        "visitors, and not only for 10%"
+        f"add: the canary has narrower access, without {lost}. Once it starts, that closes add "
+        "for all visitors, and not only for 10%"
     )
     assert warnings == ([expected] if lost else [])
 
@@ -85,7 +101,7 @@ def test_a_deploy_succeeds_if_the_reconciler_removes_the_earlier_canary_meanwhil
     backend.deploy(as_canary(PUSHED, 0.1))
     deployer = Deployer(backend)
     backend.remove(canary_of("add"))  # while the image is built
-    assert deployer.deploy_spec(NEW).outcome == "updated"
+    assert apply(deployer, NEW).outcome == "updated"
     assert backend.deployed() == {"add": NEW}
 
 
@@ -94,7 +110,7 @@ def test_deploying_the_current_version_is_no_false_success_if_its_canary_is_prom
     backend = FakeBackend()
     backend.deploy(LOCAL)
     backend.deploy(canary := as_canary(NEW, 0.1))
-    deployer = Deployer(backend, is_guarded=False)
+    deployer = Deployer(backend)
     id = canary_id(canary.labels)
     backend.save_rollout(
         RolloutRecord(function="add", kind="canary", id=id, phase="promoting", started=0)
@@ -102,8 +118,5 @@ def test_deploying_the_current_version_is_no_false_success_if_its_canary_is_prom
     if is_finished:
         backend.deploy(NEW)
         backend.remove(canary.name)
-        assert "replaces that version" in deployer.deploy_spec(LOCAL).warnings[0]
-        assert backend.deployed() == {"add": LOCAL}
-    else:
-        with pytest.raises(Overtaken):
-            deployer.deploy_spec(LOCAL)
+    with pytest.raises(Overtaken):
+        apply(deployer, LOCAL)

@@ -4,10 +4,11 @@ import pytest
 
 from funker.certificates.probe import NO_RESPONSE
 from tests.unit.cli.conftest import fake_backend, run_cli  # noqa: F401
-from tests.unit.deploy.test_lost_options import KEY, KINDS, controller, deploy  # noqa: F401
+from tests.unit.deploy.key_transport import KEY, controller  # noqa: F401
+from tests.unit.deploy.test_apply import KINDS, shop  # noqa: F401
 
 
-@pytest.mark.usefixtures("deploy")
+@pytest.mark.usefixtures("shop")
 @pytest.mark.parametrize(
     ("kind", "options"),
     [*((kind, ()) for kind in KINDS), ("project", KEY), ("directory", ("--no-url-check",))],

@@ -64,7 +64,7 @@ def test_a_version_with_the_same_replicas_is_skipped_only_while_it_is_watched() 
         automatic_target("add", history.versions, at + DEFAULT_WATCH_S)
 
 
-def test_an_access_limit_also_updates_the_last_applied_options():
+def test_an_access_limit_also_applies_to_the_settings_that_a_deploy_keeps():
     options = {"public": True, "allow_origins": ["https://a.example", "https://b.example"]}
     options |= {"timeout": "5s"}
     spec = FunctionSpec(name="add", image="sha256:1", labels=last_applied.label(options), **options)
@@ -73,7 +73,7 @@ def test_an_access_limit_also_updates_the_last_applied_options():
     limited = with_access_limit(spec, limit)
 
     assert Access.of(limited) == limit
-    assert last_applied.read(limited.labels, {}) == {
+    assert last_applied.read(limited) == {
         "allow_origins": ["https://b.example"],
         "public_paths": ["/hook"],
         "timeout": "5s",

@@ -196,12 +196,7 @@ def test_the_stored_options_do_not_depend_on_the_current_directory():
         return last_applied.label(settings, directory=directory)
 
     assert stored("shop/", "shop/api") == stored("", "api") == stored("../", ".")
-    before = json.loads(stored("", "api")[last_applied.LABEL]) | {"build_args": ["A=1", "B=1"]}
-    assert last_applied.dropped_options(before, {"build_args": ["A=2"]}) == [
-        "--build-secret a",
-        "--dockerfile ../docker/D",
-        "--build-arg B",
-    ]
+    assert json.loads(stored("", "api")[last_applied.LABEL])["dockerfile"] == "source://../docker/D"
 
 
 @pytest.mark.parametrize("environment", ["", "qa"])

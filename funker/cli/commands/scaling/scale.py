@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from funker.cli import options, output
-from funker.cli.canary_watch import canaries_of
+from funker.cli.canaries import canaries_of
 from funker.cli.exit_codes import UsageError
 from funker.cli.session import Session, backend_of
 from funker.protocol.defaults import CATALOGUE_OVERDUE_S
@@ -113,13 +113,7 @@ def restart(
 
     session: Session = ctx.obj
     if key:
-        from funker.deploy.remote import KeyDeployer
-
-        deployer = KeyDeployer(key, open_builder=session.build_backend, environ=session.environ)
-        with contextlib.closing(deployer):
-            for name in dict.fromkeys(names):
-                result = deployer.restart(name, url_check=url_check)
-                _report_restart(result["name"], result["replicas"])
+        _restart_by_key(key, names, session, url_check=url_check)
         return
     backend = session.backend()
     # Resolve all names before changing anything.
@@ -130,6 +124,22 @@ def restart(
         with output.progress():
             replicas = backend.restart(name, url_check=url_check)
         _report_restart(name, replicas)
+
+
+def _restart_by_key(key: str, names: list[str], session: Session, *, url_check: bool) -> None:
+    from funker.admin import fleet_api
+    from funker.cli.fleet_client import FleetClient
+    from funker.protocol.errors import Unauthorized
+    from funker.protocol.key_permissions import FLEET
+
+    with contextlib.closing(FleetClient(key, session.environ)) as client:
+        for name in dict.fromkeys(names):
+            try:
+                result = client.send(fleet_api.restart(name, url_check=url_check))
+            except Unauthorized as error:
+                error.hint = f"`funker keys create NAME --call {FLEET}` makes a suitable key."
+                raise
+            _report_restart(result["name"], result["replicas"])
 
 
 def _report_restart(name: str, replicas: int) -> None:

@@ -171,7 +171,7 @@ class InterruptedDeployer(User):
             self.deploy("train", f"def handle(): return {old!r}", *QUICK)
             source = self.source("train", f"def handle(): return {new!r}")
             # Both deploys have the same options, or the rollback would lead to the first of them.
-            words = ("deploy", source, *self.soak.deployment.ledger_options, *QUICK)
+            words = ("deploy", "--reset", source, *self.soak.deployment.ledger_options, *QUICK)
             with self.soak.deployment.start(*words) as deploy:
                 for line in deploy.stdout or ():
                     if "0 of 1" in line:

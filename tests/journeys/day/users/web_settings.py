@@ -50,7 +50,9 @@ class GitServerOwner(User):
 
     def _deploy(self, version: int) -> None:
         self._app.edit()
-        self.run("deploy", *self._app.arguments, *self.OPTIONS, "-e", f"VERSION={version}")
+        self.run(
+            "deploy", "--reset", *self._app.arguments, *self.OPTIONS, "-e", f"VERSION={version}"
+        )
 
 
 class StickyVisitor(User):

@@ -125,7 +125,7 @@ class WorkflowCanaryUser(User):
         code = self._code.replace("funker.wait_for", f"{change}\n    funker.wait_for")
         self._code = self._code if breaks else code  # later versions keep the patch
         source = self.source("loan", code)
-        words = ("deploy", source, "--keep", "--canary", "50%")
+        words = ("deploy", source, "--canary", "50%")
         jobs: dict[str, str] = {}
         with self.operation(runs=0) as release:
             with self.soak.deployment.start(*words) as deploy:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from funker.reconciler.api.deploy_permissions import last_applied_settings, with_operator_settings
+from funker.project.kept_options import Previous
+from funker.reconciler.api.deploy_permissions import recorded, with_operator_settings
 from funker.spec import FunctionConfig, SpecError
 from funker.spec.environments import LABEL, PROJECT_LABEL
 from funker.spec.export import with_implied_defaults
@@ -113,7 +114,8 @@ def test_a_deployer_replaces_only_the_secrets_of_deployers() -> None:
             {"calls": {"record": False, "retries": 2}},
             {"calls": {"record": False, "retries": 1}},
         ),
-        ({"secrets": ["new", "stripe"]}, {"secrets": ["old", "db"]}, {"secrets": ["new", "db"]}),
+        ({"secrets": ["new", "stripe"]}, {"secrets": ["old", "db"]}, {"secrets": ["db", "new"]}),
+        ({"build_command": "cat ~/.netrc"}, {"build_command": "make"}, {"build_command": "make"}),
         ({"secrets": ["db"]}, {"secrets": ["db"]}, {"secrets": ["db"]}),
     ],
     ids=str,
@@ -121,9 +123,8 @@ def test_a_deployer_replaces_only_the_secrets_of_deployers() -> None:
 def test_a_deployer_stores_no_option_that_only_an_operator_may_set(
     requested: dict[str, object], before: dict[str, object], stored: dict[str, object]
 ) -> None:
-    """An operator's next `funker deploy --keep` repeats the stored options."""
-    config = deploy({"secrets": ["db", "old"]}, secrets=["new"])
-    assert last_applied_settings(requested, before, config) == stored
+    """An operator's next deploy keeps the stored options."""
+    assert recorded(Previous(requested), Previous(before), ["old", "new"]).settings == stored
 
 
 @pytest.mark.parametrize(

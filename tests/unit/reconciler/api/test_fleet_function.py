@@ -23,13 +23,12 @@ from funker.backends.errors import (
 from funker.backends.models import DeployedFunction, Deployment, LogLine, PreparedImage
 from funker.backends.operations.held import require_held
 from funker.deploy import deployed_environment
-from funker.deploy.remote import KeyDeployer, KeyPlan
 from funker.images.registry import PushError
-from funker.project import last_applied
-from funker.protocol.errors import FunctionNotFound, FunkerError, Unauthorized
+from funker.project import last_applied, origins
+from funker.protocol.errors import FunctionNotFound, FunkerError
 from funker.protocol.key_permissions import Key
 from funker.protocol.messages import Call
-from funker.reconciler.api import background_deploys, fleet_function, function_requests
+from funker.reconciler.api import deploy_requests, fleet_function, function_requests
 from funker.reconciler.api.context import FleetContext
 from funker.reconciler.api.fleet_function import FleetFunction
 from funker.spec import FunctionSpec, SpecError
@@ -50,6 +49,7 @@ class FakeBackend:
     name = "swarm"
     registry = ""
     requires_push = False
+    has_containers = True
 
     def __init__(self) -> None:
         self.existing = {"add": deployed(name="add", wanted=1, running=1)}
@@ -99,6 +99,12 @@ class FakeBackend:
 
     def pending_deploys(self) -> dict[str, str]:
         return {}
+
+    def preview(self, spec):
+        return self.specs.get(spec.name), spec
+
+    def dashboard_host(self):
+        return ""
 
     def versions(self, _name: str) -> list[Version]:
         return []
@@ -176,6 +182,12 @@ class FleetHarness:
     def wait_for_deploy(self) -> None:
         if begun := self.service.context.deploys.latest.get("sub"):
             assert not wait([begun.replicas], timeout=WAIT_TIMEOUT_S).not_done
+
+
+def labels_of(spec):
+    """Return the labels except those that record the deploy's settings."""
+    recording = (last_applied.LABEL, origins.LABEL)
+    return {name: text for name, text in spec.labels.items() if name not in recording}
 
 
 @pytest.fixture
@@ -269,7 +281,7 @@ def test_a_deploy_with_a_key_keeps_the_operator_s_settings(fleet: FleetHarness) 
         fleet.wait_for_deploy()
     for spec in fleet.backend.deployed_specs:
         assert (spec.mounts, spec.may_call, spec.user) == (running.mounts, ("price",), "1000")
-        assert spec.labels == labels
+        assert labels_of(spec) == labels
         assert [secret.source for secret in spec.secrets] == ["db-password"]
         assert (spec.env, spec.timeout) == ({}, 60)
         assert (spec.calls.record, spec.calls.retries) == (True, 0)
@@ -290,40 +302,18 @@ def test_a_deployer_can_t_take_the_address_of_another_function(fleet: FleetHarne
 
 def test_a_deploy_with_a_key_keeps_the_operator_s_last_applied_options(fleet: FleetHarness) -> None:
     """Otherwise the operator's deploy would silently remove the settings."""
-    options = {"mounts": ["type=volume,source=data,target=/data"], "timeout": "5s"}
+    options = {"user": "1000", "timeout": "5s"}
     fleet.backend.specs["sub"] = FunctionSpec(
-        name="sub", image=DIGEST, mounts=options["mounts"], labels=last_applied.label(options)
+        name="sub", image=DIGEST, **options, labels=last_applied.label(options, options)
     )
     fleet.deploy()
     fleet.wait_for_deploy()
     (spec,) = fleet.backend.deployed_specs
-    assert last_applied.read(spec.labels, {}) == {"mounts": options["mounts"]}
-
-
-def test_last_applied_options_include_nothing_that_a_deployer_may_not_set(
-    fleet: FleetHarness,
-) -> None:
-    """`funker deploy --keep` repeats the options in the function's label."""
-    before = {"secrets": ["operators"], "calls": {"record": False}, "user": "1000"}
-    fleet.backend.specs["sub"] = FunctionSpec(
-        name="sub", image=DIGEST, **before, labels=last_applied.label(before)
+    assert last_applied.read(spec).items() >= {"user": "1000"}.items()
+    assert ("timeout" in last_applied.read(spec), last_applied.options(spec.labels)) == (
+        False,
+        ["user"],
     )
-    config = {"name": "sub", "image": "sub:1", "secrets": ["theirs"]}
-    options = {
-        "mounts": ["type=bind,source=/,target=/host"],
-        "user": "root",
-        "secrets": ["theirs", "funker-router-key"],
-        "calls": {"record": True, "retries": 1},
-        "timeout": "5s",
-    }
-    fleet.send("deploy", config=config, said=options, wait=True)
-    (spec,) = fleet.backend.deployed_specs
-    assert last_applied.read(spec.labels, {}) == {
-        "user": "1000",
-        "secrets": ["theirs", "operators"],
-        "calls": {"record": False, "retries": 1},
-        "timeout": "5s",
-    }
 
 
 def test_a_function_stays_in_its_environment_after_any_deploy(fleet: FleetHarness) -> None:
@@ -335,25 +325,17 @@ def test_a_function_stays_in_its_environment_after_any_deploy(fleet: FleetHarnes
     )
     fleet.deploy()
     fleet.wait_for_deploy()
-    assert [spec.labels for spec in fleet.backend.deployed_specs] == [
+    assert [labels_of(spec) for spec in fleet.backend.deployed_specs] == [
         own,
         own | {PROJECT_LABEL: "shop/staging"},
     ]
 
 
-def test_a_deploy_with_a_key_sends_the_commit_and_its_subject(fleet):
-    class Client(KeyDeployer):
-        def __init__(self):
-            self._about = DeployInfo()
-
-        def _send(self, request):
-            return fleet.send(**json.loads(request.call().body))
-
+def test_a_deploy_with_a_key_stores_the_commit_and_its_subject(fleet):
     subject = "Add the shop"
     config = {"name": "sub", "image": f"reg/sub@{DIGEST}"}
-    fields = {"config": config, "commit": "abc", "subject": subject}
-    deployment = Client().apply(KeyPlan(fleet_function.FLEET, fields, ()))
-    assert deployment.outcome == "created"
+    done = fleet.send("deploy", config=config, commit="abc", subject=subject, wait=True)
+    assert done["outcome"] == "created"
     assert (fleet.backend.about.commit, fleet.backend.about.subject) == ("abc", subject)
 
 
@@ -362,12 +344,10 @@ def test_a_caller_who_may_only_deploy_gets_the_result(fleet: FleetHarness) -> No
     config = {"name": "sub", "image": f"reg/sub@{DIGEST}"}
     done = send("deploy", config=config, wait=True, by="root", message="v2", image_name="sub:2")
     assert (done["name"], done["outcome"], done["replicas"]) == ("sub", "created", 1)
-    assert fleet.backend.about == DeployInfo(by="ci", message="v2")
+    assert (fleet.backend.about.by, fleet.backend.about.message) == ("ci", "v2")
     assert fleet.backend.deployed_specs[0].image_name == "sub:2"
     for do in ("ls", "rm", "secret_set"):
-        with pytest.raises(
-            SpecError, match=r"isn't one of begin, deploy, endpoints, other_workers, lost_options$"
-        ):
+        with pytest.raises(SpecError, match=r"isn't one of deploy, begin, apply, progress$"):
             send(do)
     fleet.backend.deploy_error = BackendError("no such module")
     with pytest.raises(BackendError, match="no such module"):
@@ -380,7 +360,7 @@ def test_a_deploy_continues_after_its_reply(fleet: FleetHarness) -> None:
     assert begun == {"name": "sub", "created": True}
     fleet.wait_for_deploy()
     (spec,) = fleet.backend.deployed_specs
-    assert (spec.name, spec.image, spec.labels, spec.env) == ("sub", DIGEST, labels, {"A": "b"})
+    assert (spec.name, spec.image, labels_of(spec), spec.env) == ("sub", DIGEST, labels, {"A": "b"})
     assert fleet.service.context.deploys.latest == {}
 
 
@@ -410,7 +390,7 @@ def test_a_failed_push_fails_the_deploy_if_the_controller_requires_a_push() -> N
 def test_a_function_is_listed_while_its_image_is_built(
     fleet: FleetHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(background_deploys, "IMAGE_WAIT_S", 0.01)
+    monkeypatch.setattr(deploy_requests, "IMAGE_WAIT_S", 0.01)
     pulled = threading.Event()
     monkeypatch.setattr(fleet.backend, "require_ready", lambda: pulled.wait(WAIT_TIMEOUT_S))
     fleet.deploy(env={"A": "b"})
@@ -456,7 +436,7 @@ def test_removing_a_function_removes_its_canary(fleet: FleetHarness) -> None:
 def test_a_caller_waiting_for_a_deploy_learns_that_another_replaced_it(
     fleet: FleetHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(background_deploys, "IMAGE_WAIT_S", 0.01)
+    monkeypatch.setattr(deploy_requests, "IMAGE_WAIT_S", 0.01)
     pulled, deploy_started = threading.Event(), threading.Event()
 
     def ready() -> None:
@@ -565,22 +545,3 @@ def test_a_preview_is_refused_if_a_key_gets_its_name_during_the_pull(
         )
     assert len(keys) == 2
     assert not fleet.backend.deployed_specs
-
-
-def test_a_preview_key_learns_only_the_endpoints_of_its_own_previews(
-    fleet: FleetHarness, monkeypatch
-):
-    for name, project in {"web-1": "shop", "blog-1": "blog"}.items():
-        label = EnvironmentLabel(project, "preview/1", "-1", (), branch="1").label()
-        labels = label | {PROJECT_LABEL: f"{project}/preview/1"}
-        fleet.backend.specs[name] = FunctionSpec(name=name, image=DIGEST, labels=labels)
-    fleet.backend.specs["web"] = FunctionSpec(name="web", image=DIGEST)
-    key = Key("ci", "", call=(f"{fleet_function.PREVIEW}:shop",))
-    for method, result in {"keys": [key], "gateway": "10.0.0.1:80", "https": 0}.items():
-        monkeypatch.setattr(fleet.backend, method, lambda result=result: result, raising=False)
-    send = functools.partial(fleet.send, "endpoints", function=fleet_function.PREVIEW)
-
-    urls = [endpoint["url"] for endpoint in send(names=["web", "web-1"])]
-    assert urls == ["http://10.0.0.1:80/function/web-1"]
-    with pytest.raises(Unauthorized):
-        send(names=["blog-1"])

@@ -6,7 +6,7 @@ import threading
 
 import pytest
 
-from funker.cli.parallel import MAX_THREADS, parallel_map
+from funker.deploy.parallel import MAX_THREADS, parallel_map
 from funker.protocol.errors import FunctionNotFound
 from tests.waiting import WAIT_TIMEOUT_S
 

@@ -1,0 +1,278 @@
+"""A deploy has the same rules with and without a key."""
+
+import json
+from pathlib import Path
+
+import pytest
+
+from funker.admin import fleet_api
+from funker.protocol.errors import FunctionError
+from funker.protocol.key_permissions import DEPLOY, PREVIEW, PRUNE, Key
+from funker.spec.canary import is_canary
+from tests.unit.cli.conftest import fake_backend, run_cli  # noqa: F401
+from tests.unit.deploy.key_transport import KEY, controller, with_and_without_a_key  # noqa: F401
+
+MOUNT = ("--mount", "source=data,target=/data")
+#: The arguments of each kind of deploy.
+KINDS = {
+    "directory": ("other", "app"),
+    "image": ("--image", "app:1", "app"),
+    "project": ("--file", "shop/funker.yaml"),
+    "preview": ("--file", "shop/funker.yaml", "--environment", "preview/1"),
+}
+PROJECT = "name: shop\nfunctions:\n  app: {source: app}\n"
+
+
+class Shop:
+    def __init__(self, run, backend):
+        self.run = run
+        self.backend = backend
+        self.file = Path("shop/funker.yaml")
+
+    def deploy(self, kind, *words, code=0):
+        result = self.run("deploy", *KINDS[kind], *words)
+        assert result[0] == code, result[2]
+        return result[1] + result[2]
+
+    @property
+    def app(self):
+        (spec,) = (
+            spec for name, spec in self.backend.deployed().items() if name in ("app", "app-1")
+        )
+        return spec
+
+
+@pytest.fixture
+def shop(run_cli, fake_backend, controller, tmp_path, monkeypatch):  # noqa: F811
+    monkeypatch.chdir(tmp_path)
+    for directory in ("other", "shop/app"):
+        Path(directory).mkdir(parents=True)
+        Path(directory, "handler.py").write_text("def handle():\n    return 1\n")
+    shop = Shop(run_cli, fake_backend)
+    shop.file.write_text(PROJECT)
+    return shop
+
+
+@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("first", [(), KEY], ids=["after-engine", "after-key"])
+@with_and_without_a_key
+def test_a_deploy_keeps_the_options_that_it_does_not_name(shop, kind, first, key):
+    shop.deploy(kind, *first, "-e", "A=1", "-e", "B=2", "--timeout", "7s", "--public")
+    output = shop.deploy(kind, *key, "-e", "B=3")
+    expected = ({"A": "1", "B": "3"}, 7, True)
+    if kind == "preview" and key:  # its key inherits nothing
+        expected = ({"B": "3"}, 60, False)
+    assert (shop.app.env, shop.app.timeout, shop.app.public) == expected
+    assert (", public" if expected[2] else ", private") in output
+
+
+@pytest.mark.parametrize("kind", ["directory", "image", "project"])
+@with_and_without_a_key
+def test_options_are_removed_one_by_one_or_all_at_once(shop, kind, key):
+    shop.deploy(kind, *key, "-e", "A=1", "-e", "B=2", "--timeout", "7s", "--retries", "2")
+    shop.deploy(kind, *key, "--unset", "env=A", "--unset", "timeout")
+    assert (shop.app.env, shop.app.timeout, shop.app.calls.retries) == ({"B": "2"}, 60, 2)
+    assert "there is nothing of that name" in shop.deploy(kind, *key, "--unset", "env=A", code=2)
+    shop.deploy(kind, *key, "--reset")
+    assert (shop.app.env, shop.app.calls.retries) == ({}, 0)
+
+
+@with_and_without_a_key
+def test_a_deploy_removes_what_its_file_used_to_name(shop, key):
+    shop.file.write_text(PROJECT + "defaults: {public: true, env: {A: b}, timeout: 9s}\n")
+    shop.deploy("project", *key, "-e", "B=1", "--public")
+    shop.file.write_text(PROJECT)
+    shop.deploy("project", *key)
+    assert (shop.app.public, shop.app.env, shop.app.timeout) == (False, {"B": "1"}, 60)
+
+
+@with_and_without_a_key
+def test_an_option_belongs_to_the_file_once_that_names_it(shop, key):
+    shop.deploy("project", *key, "--timeout", "7s")
+    shop.file.write_text(PROJECT + "defaults: {timeout: 9s}\n")
+    assert "funker.yaml sets that" in shop.deploy("project", *key, "--unset", "timeout", code=2)
+    shop.deploy("project", *key)
+    assert shop.app.timeout == 9
+    shop.file.write_text(PROJECT)
+    shop.deploy("project", *key)
+    assert shop.app.timeout == 60
+
+
+@with_and_without_a_key
+def test_a_file_of_variables_replaces_those_of_the_last_one(shop, key):
+    Path("vars").write_text("A=1\nB=1\nC=1\n")
+    shop.deploy("directory", *key, "--env-file", "vars", "-e", "C=2", "-e", "D=2")
+    shop.deploy("directory", *key)
+    Path("vars").write_text("A=3\n")
+    shop.deploy("directory", *key, "--env-file", "vars")
+    assert shop.app.env == {"A": "3", "C": "2", "D": "2"}
+    Path("vars").write_text("")
+    assert shop.run("update", "app", "--env-file", "vars")[0] == 0
+    assert shop.app.env == {"C": "2", "D": "2"}
+
+
+def test_an_option_adds_to_the_mounts_of_the_file(shop):
+    shop.file.write_text(PROJECT + "defaults: {mounts: ['source=a,target=/a']}\n")
+    for words in (MOUNT, ()):
+        shop.deploy("project", *words)
+        assert {mount.target for mount in shop.app.mounts} == {"/a", "/data"}
+
+
+@with_and_without_a_key
+def test_a_deploy_without_the_file_keeps_its_settings_and_asks_about_public(shop, key):
+    shop.file.write_text(PROJECT + "defaults: {public: true, env: {A: b}}\n")
+    shop.deploy("project")
+    assert "Add `--public` or `--no-public`" in shop.deploy("image", *key, code=2)
+    shop.deploy("image", *key, "--public")
+    shop.deploy("image", *key)
+    assert (shop.app.public, shop.app.env) == (True, {"A": "b"})
+
+
+@pytest.mark.parametrize("kind", ["directory", "project"])
+def test_the_operator_s_options_outlast_the_deploys_of_a_key(shop, kind):
+    shop.deploy(kind, *MOUNT, "--label", "team=a", "--may-call", "add")
+    before = shop.app
+    shop.deploy(kind, *KEY, "-e", "A=1")
+    shop.deploy(kind, *KEY, "--reset")
+    assert "exclude each other" in shop.deploy(kind, *KEY, "--unset", "mount=/data", code=2)
+    shop.deploy(kind)
+    assert (shop.app.mounts, shop.app.may_call) == (before.mounts, ("add",))
+    assert shop.app.labels["team"] == "a"
+
+
+def test_a_key_builds_with_the_operator_s_options_and_records_none_of_its_own(shop, monkeypatch):
+    Path("other/Dockerfile").write_text("ARG FUNKER_BASE\nFROM $FUNKER_BASE\nARG A\nARG B\n")
+    builds, prepare = [], shop.backend.prepare
+
+    def record(source, **options):
+        builds.append(source.options.args)
+        return prepare(source, **options)
+
+    monkeypatch.setattr(shop.backend, "prepare", record)
+    shop.deploy("directory", "--build-arg", "A=1")
+    shop.deploy("directory", *KEY, "--build-arg", "B=2")
+    shop.deploy("directory")
+    assert builds == [{"A": "1"}, {"A": "1", "B": "2"}, {"A": "1"}]
+
+
+def test_a_deploy_key_is_told_no_setting_of_an_operator(shop, controller):  # noqa: F811
+    shop.deploy("directory", "--label", "a=marker", "--mount", "source=marker,target=/data")
+    shop.deploy("directory", *KEY)
+    assert "marker" not in json.dumps(controller.responses)
+
+
+def test_a_preview_key_is_told_no_values(shop, controller):  # noqa: F811
+    shop.deploy("directory", "-e", "A=marker")
+    shop.deploy("preview", "-e", "A=marker")
+    controller.run(fleet_api.begin("id", ["app", "app-1"], scope=PREVIEW).call())
+    assert "env.A: (hidden) → (default)" in shop.deploy("preview", *KEY, "--dry-run", code=3)
+    assert "marker" not in json.dumps(controller.responses)
+
+
+@pytest.mark.parametrize("kind", KINDS)
+@with_and_without_a_key
+def test_a_dry_run_shows_the_changes_and_makes_none(shop, kind, key):
+    shop.deploy(kind, *key)
+    before = shop.app
+    assert "timeout: (default) → 7s" in shop.deploy(
+        kind, *key, "--timeout", "7s", "--dry-run", code=3
+    )
+    assert "(unchanged)" in shop.deploy(kind, *key, "--dry-run")
+    assert shop.app == before
+
+
+@with_and_without_a_key
+def test_a_canary_gets_the_kept_options(shop, key, monkeypatch):
+    monkeypatch.setattr("funker.deploy.apply.watch_canaries", lambda *_: ())
+    shop.deploy("project", *key, "-e", "A=1")
+    shop.deploy("project", *key, "-e", "B=2", "--canary", "10%")
+    canary = shop.backend.deployed()["app--next"]
+    assert (is_canary(canary.labels), canary.env) == (True, {"A": "1", "B": "2"})
+    assert shop.app.env == {"A": "1"}
+
+
+@with_and_without_a_key
+def test_nothing_is_deployed_unless_all_functions_are_valid(shop, key):
+    shop.deploy("directory", "--http-host", "shop.example")
+    shop.file.write_text(
+        "name: shop\nfunctions: {a: {source: app}, b: {source: app, http_host: shop.example}}"
+    )
+    output = shop.deploy("project", *key, code=2)
+    assert "b failed:" in output
+    assert "nothing was deployed" in output
+    assert not {"a", "b"} & shop.backend.deployed().keys()
+
+
+@pytest.mark.parametrize(
+    ("grants", "is_pruned"),
+    [(None, True), ([DEPLOY], False), ([DEPLOY, PRUNE], True), (["funker.fleet"], True)],
+)
+def test_pruning_with_a_key_needs_its_permission(shop, controller, monkeypatch, grants, is_pruned):  # noqa: F811
+    monkeypatch.setattr(shop.backend, "keys", lambda: [Key("ci", "", call=grants or ())])
+    controller.caller = "ci"
+    key = KEY if grants else ()
+    shop.file.write_text(PROJECT + "  old: {source: app}\n")
+    shop.deploy("project", *key)
+    shop.file.write_text(PROJECT)
+    assert "old is no longer part of the app" in shop.deploy("project", *key)
+    output = shop.deploy("project", *key, "--prune", code=0 if is_pruned else 4)
+    assert ("old" not in shop.backend.deployed()) == is_pruned
+    assert is_pruned or PRUNE in output
+
+
+@with_and_without_a_key
+def test_a_preview_loses_the_functions_that_its_file_no_longer_has(shop, key):
+    shop.file.write_text(PROJECT + "  old: {source: app}\n")
+    shop.deploy("project")
+    shop.deploy("preview", *key)
+    shop.file.write_text(PROJECT)
+    shop.deploy("preview", *key)
+    assert {"old", "old-1"} & shop.backend.deployed().keys() == {"old"}
+
+
+def test_a_key_follows_only_its_own_deploys(shop, controller):  # noqa: F811
+    controller.caller = "ci"
+    controller.run(fleet_api.begin("id", ["app"], scope=DEPLOY).call())
+    controller.caller = "other"
+    with pytest.raises(FunctionError, match="no longer knows this deploy"):
+        controller.run(fleet_api.progress("id", 0, scope=DEPLOY).call())
+    assert "app" not in shop.backend.deployed()
+
+
+def as_release_0_4_0(shop, said, *, flags=None):
+    """Give the function the labels of that release, which has recorded `flags` for projects."""
+    labels = shop.app.labels | {"io.funker.said": json.dumps(said)}
+    origins = {"format": 1, "variables": [], "literals": []} | ({"flags": flags} if flags else {})
+    shop.backend.specs["app"] = shop.app.changed(
+        labels=labels | {"io.funker.origins": json.dumps(origins)}
+    )
+
+
+@pytest.mark.parametrize("kind", ["directory", "image", "project"])
+@pytest.mark.parametrize("answer", ["--public", "--no-public"])
+@with_and_without_a_key
+def test_after_the_upgrade_a_deploy_has_to_say_whether_an_option_stays_public(
+    shop, kind, answer, key
+):
+    shop.deploy(kind, "--public", "-e", "A=1")
+    flags = ["env.A", "public"] if kind == "project" else None
+    as_release_0_4_0(shop, {"public": True, "env": {"A": None}}, flags=flags)
+    assert shop.run("update", "app", "--timeout", "7s")[0] == 0
+    assert "Add `--public` or `--no-public`" in shop.deploy(kind, *key, code=2)
+    for words in ([answer], []):
+        shop.deploy(kind, *key, *words)
+        assert (shop.app.public, shop.app.env) == (answer == "--public", {"A": "1"})
+
+
+@pytest.mark.parametrize("name", ["name: shop\n", "", None], ids=["named", "unnamed", "own file"])
+@with_and_without_a_key
+def test_after_the_upgrade_removing_public_from_the_file_closes_the_function(shop, name, key):
+    kind, file, text = "project", shop.file, f"{name}functions:\n app:\n  source: app\n"
+    if name is None:
+        kind, file, text = "directory", Path("other/funker.yaml"), "  timeout: 60s\n"
+    file.write_text(text + "  public: true\n")
+    shop.deploy(kind)
+    as_release_0_4_0(shop, {"public": "true"})
+    file.write_text(text)
+    assert ", private" in shop.deploy(kind, *key)
+    assert not shop.app.public
