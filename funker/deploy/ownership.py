@@ -7,11 +7,11 @@ the function of another environment, whose data it would get. A preview replaces
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import Any, NamedTuple
 
 from funker.backends.errors import NameTaken
-from funker.spec import FunctionSpec, environments
+from funker.spec import FunctionConfig, FunctionSpec, environments
 from funker.spec.export import export_settings
 
 
@@ -72,6 +72,24 @@ def require_replaceable(
     if NO_OWNER in (owner, claimant):
         return ()
     return (f"{new.name} belonged to {owner}, and now belongs to {claimant}",)
+
+
+def in_same_environment(
+    config: FunctionConfig, named: Collection[str], current: FunctionSpec | None
+) -> FunctionConfig:
+    """Keep a copy's function in its environment, for a deploy that has no project file.
+
+    Otherwise it would get production's calls and events. `named` are the deploy's settings.
+    """
+    if current is None or not environments.read(current.labels):
+        return config
+    if environments.temporary_owner(current.labels) or environments.PROJECT_LABEL in config.labels:
+        return config
+    kept = current.labels.keys() & {environments.LABEL, environments.PROJECT_LABEL}
+    return config.changed(
+        labels={name: current.labels[name] for name in kept} | config.labels,
+        may_call=config.may_call if "may_call" in named else current.may_call,
+    )
 
 
 def command_by_name(spec: FunctionSpec) -> str:

@@ -941,6 +941,8 @@ def _unknown_setting_hint(name: str) -> str:
         return COMPOSE_HINT
     if name in _NAME_LISTS:
         return "It belongs in a `dev` section, a preview, or an environment with a `suffix`."
+    if name == "name":
+        return "Remove it. Only a project has a `name`, at the top of a file with `functions:`."
     if name == "timezone":
         return "Put it into the schedule, like `CRON_TZ=Europe/Berlin 0 9 * * *`."
     plain = name.replace("-", "_")
@@ -953,7 +955,7 @@ def _unknown_setting_hint(name: str) -> str:
     fields["context"] = "source"  # in Docker's files
     if (field := fields.get(plain, plain)) != plain:
         return f"It is called `{field}` here."
-    return suggest_setting(plain, FunctionConfig.model_fields, fields)
+    return suggest_setting(plain, FunctionConfig.model_fields.keys() - {"name"}, fields)
 
 
 def _model[V: Value](document: Document, kind: type[V], path: Path_) -> V:

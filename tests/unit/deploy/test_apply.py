@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from funker.admin import fleet_api
+from funker.deploy.ownership import owner_of
 from funker.protocol.errors import FunctionError
 from funker.protocol.key_permissions import DEPLOY, PREVIEW, PRUNE, Key
 from funker.spec.canary import is_canary
@@ -126,6 +127,16 @@ def test_a_deploy_without_the_file_keeps_its_settings_and_asks_about_public(shop
     shop.deploy("image", *key, "--public")
     shop.deploy("image", *key)
     assert (shop.app.public, shop.app.env) == (True, {"A": "b"})
+
+
+@pytest.mark.parametrize("words", [(), KEY, ("--reset",)], ids=["engine", "key", "reset"])
+def test_a_deploy_without_the_file_leaves_a_copy_in_its_environment(shop, words):
+    shop.file.write_text(PROJECT + "environments: {qa: {suffix: '-1'}}\n")
+    shop.deploy("project", "--environment", "qa")
+    before = shop.app
+    assert shop.run("deploy", "other", "app-1", *words)[0] == 0
+    assert shop.app.may_call == before.may_call != ("*", "funker.jobs")
+    assert owner_of(shop.app.labels) == owner_of(before.labels)
 
 
 @pytest.mark.parametrize("kind", ["directory", "project"])
