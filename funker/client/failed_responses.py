@@ -68,11 +68,7 @@ def from_text(text: str) -> Response:
 
 
 def _response(http: Mapping[str, Any], content_type: str, body: bytes) -> Response:
-    response = Response(body)
-    # Set afterwards, because other runtimes may send what the constructor refuses.
-    response.status = http["status"]
-    headers = [(name.lower(), value) for name, value in http["headers"]]
-    response.headers = (*headers, ("content-type", without_types(content_type)))
+    response = Response.received(body, http["status"], http["headers"], without_types(content_type))
     with contextlib.suppress(ProtocolError):  # an error page may not match its type
         response.body = values.decode_value(content_type, body)
     return response

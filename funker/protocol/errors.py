@@ -142,7 +142,7 @@ class CallerError(BadRequest):
     Fix the request. A handler writes `raise funker.CallerError("no such order", status=404)`. The
     status is between 400 and 499, and `headers` are added to the HTTP response. The call isn't
     retried, and doesn't count as a failure of the function. Callers also get this error for a
-    response with such a status, which it has as `response`.
+    response with such a status.
     """
 
     #: Whether another function has raised it. A handler that doesn't catch such an error has
@@ -167,6 +167,8 @@ class CallerError(BadRequest):
         pairs = headers.items() if isinstance(headers, Mapping) else headers
         #: Pairs of name and value.
         self.headers = [(name, value) for name, value in pairs]
+        body = {"error": self.code, "message": message, "hint": self.hint}  # as over HTTP
+        self.response = Response.received(body, self.status, self.headers, "application/json")
 
     def fields(self) -> dict[str, Any]:
         return super().fields() | {"http": {"status": self.status, "headers": self.headers}}

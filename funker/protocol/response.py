@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
 from funker.protocol.type_parameter import types_of, with_types
@@ -30,6 +30,17 @@ class Response:
         self.body = body
         self.status = int(status)  # an HTTPStatus is an int, too
         self.headers = tuple((_checked(name, value), value) for name, value in pairs)
+
+    @classmethod
+    def received(
+        cls, body: Any, status: int, headers: Iterable[Sequence[str]], content_type: str
+    ) -> Response:
+        """Return a response without checking its headers, because other runtimes allow more."""
+        response = cls(body)
+        response.status = status
+        pairs = [(str(name).lower(), value) for name, value in headers]
+        response.headers = (*pairs, ("content-type", content_type))
+        return response
 
     def encoded(self, encode: Callable[[Any], Any]) -> tuple[dict[str, Any], Any]:
         head, body = encode(self.body)

@@ -31,27 +31,29 @@ ITEM_TYPES_SEPARATOR = b"\0"
 _SCALARS = frozenset((str, int, float, bool, type(None)))
 
 
-def plain_json(value: Any) -> bytes | None:
-    """Return the JSON of a value that JSON alone restores, and None for any other value."""
+def plain_json(value: Any, *, needs_types: bool = True) -> bytes | None:
+    """Return the JSON of a value that JSON alone restores, and None for any other value.
+
+    Without `needs_types`, the result may also be the JSON of a value with tuples and the like.
+    """
     try:
         body = fast_json.dumps(value)  # first, because it detects cycles
     except (TypeError, ValueError, RecursionError):
         return None
     # The encoder also accepts tuples, subclasses, and keys that aren't text.
-    pending = [value]
-    for item in pending:
-        cls = type(item)
+    pending = [value] if needs_types else []
+    for container in pending:
+        cls = type(container)
         if cls is dict:
-            for key in item:
+            for key, item in container.items():
                 if type(key) is not str:
                     return None
-            item = item.values()
-        elif cls is not list:
-            if cls in _SCALARS:
-                continue
+                if type(item) not in _SCALARS:
+                    pending.append(item)
+        elif cls is list:
+            pending += [item for item in container if type(item) not in _SCALARS]
+        elif cls not in _SCALARS:
             return None
-        if not _SCALARS.issuperset(map(type, item)):
-            pending += item
     return body
 
 

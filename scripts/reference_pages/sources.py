@@ -58,4 +58,4 @@ SWARM_COMMANDS = {"funker push"}
 TESTING = ("functions", "job")
 #: Classes without public constructors, and public methods for internal use.
 NO_CONSTRUCTOR = {"Request"}
-INTERNAL = {"Function.request", "Function.upload", "Response.encoded"}
+INTERNAL = {"Function.request", "Function.upload", "Response.encoded", "Response.received"}

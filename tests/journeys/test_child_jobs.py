@@ -25,8 +25,6 @@ def parts(count, **fields):
 async def handle(do, count=0, **fields):
     start = funker.aio.start_children
     if do == "values":
-        for number in range(3):
-            await funker.aio.step(f"pair {number}", tuple, [1, 2])
         await funker.aio.step(funker.Step("slow", timeout="9d"), int)
         return await funker.aio.sleep(-3)
     if do == "fits":
@@ -56,7 +54,6 @@ import {setTimeout as delay} from 'node:timers/promises'
 
 export default async ({do: action, count, ...fields}, {step, sleep, startChild, startChildren}) => {
   if (action === 'values') {
-    for (const number of [0, 1, 2]) await step(`${number}`, () => [Buffer.from('a'), new Date()])
     await step('slow', () => {}, {timeout: '9d'})
     return sleep(-3)
   }
@@ -133,9 +130,7 @@ def test_a_parent_gets_results_that_exceed_one_response(platform, language) -> N
 
 
 @languages
-def test_values_that_serialization_changes_and_overlong_step_timeouts_warn_once(
-    platform, language
-) -> None:
+def test_an_overlong_step_timeout_gets_a_warning(platform, language) -> None:
     funker.submit(language, do="values").result(RESULT_TIMEOUT_S)
 
     def log() -> str:
@@ -143,8 +138,6 @@ def test_values_that_serialization_changes_and_overlong_step_timeouts_warn_once(
         return logs.stdout + logs.stderr
 
     until(lambda: "the step 'slow' has a timeout of 777600s" in log(), "the warning")
-    changes = ["tuple"] if language == "python" else ["Buffer", "Date"]
-    assert [log().count(f"each {name} becomes") for name in changes] == [1] * len(changes)
 
 
 @languages

@@ -119,7 +119,6 @@ export default async (_, {step, sleep, waitFor}) => {
   const failing = step('fails early', () => { throw new Error('declined') })
   await step('ends later', () => new Promise((resolve) => setTimeout(resolve, 300)))
   const early = await failing.catch((error) => error.name)
-  await step('map', () => new Map([[1, 2]]))
   return {first, parts, approved, late, early}
 }
 """
@@ -283,7 +282,6 @@ def test_steps_work_in_javascript(shop: LocalPlatform) -> None:
     call_jobs_api(shop, do="answer", id=job, name="approved", value=1)
     expected = {"first": first, "parts": [0, 1], "approved": 1, "late": "TimeoutError"}
     assert result(shop, job) == expected | {"early": "StepFailed"}
-    until(lambda: "each Map becomes {}" in str(shop.funker.ok("logs", "script")), "the warning")
 
 
 @pytest.mark.parametrize(

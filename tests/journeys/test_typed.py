@@ -116,18 +116,16 @@ def test_invalid_arguments_are_no_failure_of_a_typed_function(platform, remind):
     "isolation", [pytest.param("process", marks=pytest.mark.smoke), "none", "container"]
 )
 def test_a_missing_argument_of_an_untyped_handler_is_a_400_and_no_failure(platform, isolation):
-    code = (
-        "import datetime as dt\ndef handle(code: str, due: dt.date = 0): return [code, dt.date.min]"
-    )
+    code = "import pathlib\ndef handle(code: str, file: pathlib.Path = 'a'): return [code, file]"
     deployed = platform.funker.ok(
         "deploy", platform.write(code, "plain"), "--public", "--isolation", isolation
     )
     try:
-        assert "declares `due: dt.date`" in deployed.stderr
+        assert "declares `file: pathlib.Path`" in deployed.stderr
         assert "@funker.typed" in deployed.stderr
         assert platform.request("/function/plain?code=1.10&utm_source=a") == (
             200,
-            '["1.10","0001-01-01"]',
+            '["1.10","a"]',
         )
         for _ in range(3):
             status, text = platform.request("/function/plain")

@@ -30,6 +30,8 @@ PYTHON = """
     def handle(status=200, value=None, is_streamed=False, fails_once=False):
         if fails_once and funker.job_info().attempt > 1:
             return "retried"
+        if value == "refuse":
+            raise funker.CallerError("no", status=status, headers={"X-Reason": "test"})
         body = {"value": value, "seen": repr(value)}
         body = iter([body]) if is_streamed else body
         return funker.Response(body, status=status, headers={"X-Reason": "test"})
@@ -131,6 +133,13 @@ def test_a_status_of_400_or_more_is_a_failure_with_the_response(way, name):
         for status in STATUSES
     ]
     assert outcomes(way, name, [{"status": status} for status in STATUSES]) == expected
+
+
+@all_ways
+def test_a_caller_error_has_the_response_that_http_clients_get(way):
+    body = {"error": "bad_request", "message": "no", "hint": ""}
+    cases = [{"status": 404, "value": "refuse"}]
+    assert outcomes(way, "py", cases) == [["failed", 404, "test", body]]
 
 
 @all_ways

@@ -1,7 +1,7 @@
 """Finds parameters whose annotations only hold with `@funker.typed`, without running any code.
 
-An undecorated handler gets plain JSON values. So a parameter that is annotated as an enum, a date
-or a model gets a string or a dict instead.
+An undecorated handler converts only standard types. So a parameter that is annotated as an enum or
+a model gets a string or a dict instead.
 """
 
 from __future__ import annotations
@@ -19,13 +19,8 @@ from funker.spec.parse.python_syntax import last_name
 if TYPE_CHECKING:
     from funker.images.source.reader import Source
 
-#: Types from the standard library and pydantic that no JSON value has.
-_NON_JSON_TYPES = frozenset(
-    {
-        *("date", "datetime", "time", "timedelta", "Decimal", "UUID", "Path"),
-        *("set", "Set", "frozenset", "FrozenSet", "AnyUrl", "HttpUrl", "SecretStr"),
-    }
-)
+#: Types from the standard library and pydantic that only a typed handler converts to.
+_NON_JSON_TYPES = frozenset({"Path", "AnyUrl", "HttpUrl", "SecretStr"})
 #: Base classes whose instances aren't plain JSON values.
 _NON_JSON_BASES = frozenset(
     {"BaseModel", "RootModel", "SQLModel", "NamedTuple", "Enum", "IntEnum", "StrEnum", "Flag"}

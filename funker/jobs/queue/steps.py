@@ -152,6 +152,8 @@ def _with_child_outcome(store: Store, step: Step) -> Step:
         failure["response"] = failed_responses.to_text(http, child.answer_type, body)
     elif error.status:
         failure["status"] = str(error.status)
+        if response := error.exception().response:
+            failure["response"] = failed_responses.response_to_text(response)
     if child.state == State.LOST or error.exception_type == RESULT_TOO_LARGE:
         failure["is_lost"] = True
     return _failed(step._replace(until=child.ended_at), failure)

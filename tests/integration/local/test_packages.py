@@ -194,7 +194,7 @@ def test_each_package_comes_from_the_index_that_the_lock_file_names(
     subprocess.run(lock.split(), cwd=running_machine.sources / "f", env=locking, check=True)
     running_machine.backend = Local(environ)
     running_machine.deploy_source(running_machine.sources / "f", "f")
-    assert running_machine.call("f") == ["1.0", "1.17.0"]
+    assert running_machine.call("f") == ("1.0", "1.17.0")
 
 
 MONEY = "export const total = (price, count) => price * count\n"

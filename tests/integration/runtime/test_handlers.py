@@ -109,7 +109,7 @@ def test_invalid_json_is_the_function_s_error(repeats, connect_peer):
         ("bytearray(b'array')", b"array"),
         ("memoryview(b'view')", b"view"),
         ("b''", b""),
-        ("(1, 2)", [1, 2]),
+        ("(1, 2)", (1, 2)),
     ],
 )
 def test_json_values_text_and_bytes_come_back_as_they_are(returns, returned, expected):
@@ -125,7 +125,7 @@ def test_json_values_text_and_bytes_come_back_as_they_are(returns, returned, exp
         "lambda: 0",
         "'\\ud800'",
         "self_containing",
-        "{(1, 2): 3}",
+        "{object(): 3}",
         "nested",
     ],
 )

@@ -35,13 +35,12 @@ def source_with(write_function):
 @pytest.mark.parametrize(
     "annotation",
     [
-        *("dt.date", "Decimal | None", "Level", "'Level'", "Sale", "models.Order", "Place"),
+        *("Path | None", "Level", "'Level'", "Sale", "models.Order", "Place"),
         *(
             "Levels",
             "dict[str, list[Place]]",
             "Annotated[Level, 'x']",
             "Optional[Sale]",
-            "set[int]",
         ),
     ],
 )
@@ -56,18 +55,19 @@ def test_an_annotation_that_needs_conversion_is_named(source_with, annotation):
     "annotation",
     [
         *("str", "list[dict[str, int]]", "Row", "Literal['date', Level.LOW]", "bytes", "BinaryIO"),
-        *("Annotated[str, Decimal]", "funker.Request", "Unknown", "Loop", "'not valid'"),
+        *("dt.date", "Decimal | None", "set[int]"),
+        *("Annotated[str, Level]", "funker.Request", "Unknown", "Loop", "'not valid'"),
     ],
 )
-def test_an_annotation_of_json_values_gets_no_warning(source_with, annotation):
+def test_an_annotation_of_standard_types_gets_no_warning(source_with, annotation):
     source = source_with(f"{IMPORTS}def handle(b: {annotation}): ...\ndef other(b: Level): ...")
     assert warnings_of(CONFIG, source, CONFIG) == ()
 
 
 def test_subscribers_and_field_defaults_are_checked(source_with):
-    code = "@funker.subscriber('a')\ndef on_a(day: dt.date): ...\ndef handle(n=Field(1)): ..."
+    code = "@funker.subscriber('a')\ndef on_a(level: Level): ...\ndef handle(n=Field(1)): ..."
     on_a, handle = warnings_of(CONFIG, source_with(IMPORTS + code), CONFIG)
-    assert "on_a declares `day: dt.date`" in on_a
+    assert "on_a declares `level: Level`" in on_a
     assert "handle declares `n: Field(…)`" in handle
 
 

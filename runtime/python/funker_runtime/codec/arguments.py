@@ -25,7 +25,9 @@ def decode_arguments(call: Mapping[str, Any], body: bytes, parameters: Parameter
     Raises `InvalidArguments`, and the errors of `decode_body`.
     """
     value = decode_body(call, body, parameters)
-    return parameters.converted(parameters.with_query(value, query_beside(call, body, parameters)))
+    if query := query_beside(call, body, parameters):
+        value = parameters.with_query(value, query)
+    return parameters.converted(value)
 
 
 def query_beside(

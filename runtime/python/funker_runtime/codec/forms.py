@@ -30,11 +30,10 @@ def read(body: bytes, parameters: Parameters) -> Any:
             if sole_required:
                 return None
             raise
-        return (
-            None
-            if sole_required and isinstance(value, dict) and sole_required not in value
-            else value
-        )
+        if isinstance(value, dict):
+            return None if sole_required and sole_required not in value else value
+        first = parameters.plain_types.get(parameters.first)
+        return None if first and first.cls in (str, bytes) else value
     names = _names(text)
     if not parameters.takes_positional:
         is_form = True

@@ -91,8 +91,8 @@ def _scalar(cls: type, value: Any) -> Any:
     if cls is int:
         is_whole = isinstance(value, float) and value.is_integer()
         return int(value) if is_whole else int(re.sub(r"\.0+$", "", text))
-    if cls is float:
-        return float(text)
+    if cls is float:  # an integer is a valid `float`, and so stays as it was sent
+        return int(text) if re.fullmatch(r"0|-?[1-9]\d*", text) else float(text)
     from funker.util import standard_types
 
     converted = standard_types.from_text(cls.__name__.lower(), text)

@@ -27,10 +27,11 @@ BYTES_LIKE = (bytes, bytearray, memoryview)
 EncodedResult = tuple[dict[str, Any], bytes]
 
 
-def encode(result: object) -> tuple[dict[str, Any], Any]:
+def encode(result: object, *, needs_types: bool = True) -> tuple[dict[str, Any], Any]:
     """Return a result's head and body. The body is bytes, or an iterator for a streamed result.
 
-    Raises `TypeError` for a value that can't be encoded.
+    Looking for types takes as long as encoding, and an HTTP client doesn't need them. Raises
+    `TypeError` for a value that can't be encoded.
     """
     if isinstance(result, BYTES_LIKE):
         return {"content_type": BYTES}, bytes(result)
@@ -39,7 +40,7 @@ def encode(result: object) -> tuple[dict[str, Any], Any]:
             return {"content_type": TEXT}, result.encode()
     except UnicodeError as error:
         raise _unsendable(error) from None
-    if (body := values.plain_json(result)) is not None:
+    if (body := values.plain_json(result, needs_types=needs_types)) is not None:
         return {"content_type": JSON}, body
     if isinstance(result, Response):
         return result.encoded(encode)

@@ -250,7 +250,7 @@ def _call_function(handler: Callable[..., Any], call: Mapping[str, Any], body: b
 def to_result(returned: Any, call: Mapping[str, Any]) -> EncodedResult:
     """Encode a handler's return value, awaiting it first if needed. Raises `TypeError`."""
     if not hasattr(returned, "__await__"):
-        head, body = encode(returned)
+        head, body = encode(returned, needs_types="http" not in call or "job" in call)
         if type(body) is bytes:
             return head, body
         from funker_runtime.codec import result_stream
@@ -285,7 +285,8 @@ async def to_result_async(returned: Any, call: Mapping[str, Any]) -> EncodedResu
 
 
 async def _encode_async(returned: Any, call: Mapping[str, Any]) -> EncodedResult:
-    head, body = encode(await returned if hasattr(returned, "__await__") else returned)
+    result = await returned if hasattr(returned, "__await__") else returned
+    head, body = encode(result, needs_types="http" not in call or "job" in call)
     if type(body) is bytes:
         return head, body
     from funker_runtime.codec import result_stream

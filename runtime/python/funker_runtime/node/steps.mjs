@@ -12,7 +12,7 @@ import {runHandler} from './job_handler.mjs'
 import {sendRequest} from './job_service.mjs'
 import {Run} from './run.mjs'
 import {MARGIN_MS} from './step_timeouts.mjs'
-import {restorable, sendable} from './values.mjs'
+import {restorable} from './values.mjs'
 
 /** Minimum interval between progress updates. */
 const PROGRESS_INTERVAL_MS = 200
@@ -44,7 +44,7 @@ const awaitableLater = (operation) => (...parameters) => {
 /** Returns the input of a child job. Throws if JSON would change it. */
 function checked(value) {
   try {
-    JSON.stringify(value, sendable)
+    JSON.stringify(value, restorable)
   } catch (error) {
     throw permanentError('TypeError', `the input of the child job can't be sent (${error.message})`)
   }

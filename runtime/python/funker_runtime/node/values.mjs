@@ -1,8 +1,8 @@
 /** Replacers for `JSON.stringify` that refuse the values that it would silently change. */
 
 /**
- * For results and the inputs of child jobs. An instance of a class travels as its properties, or as
- * what its `toJSON` returns, as a model does in Python. An `undefined` property is left out.
+ * For a handler's result, which any program may read. An instance of a class travels as its properties,
+ * or as what its `toJSON` returns, as a model does in Python. An `undefined` property is left out.
  * @throws {TypeError}
  */
 export function sendable(key, value) {
@@ -18,7 +18,7 @@ export function sendable(key, value) {
   return value
 }
 
-/** For the results of steps, which the same code reads again: only plain objects and arrays. */
+/** For the results of steps and the inputs of child jobs: only plain objects and arrays. */
 export function restorable(key, value) {
   const original = this[key]
   const isObject = typeof original === 'object' && original !== null

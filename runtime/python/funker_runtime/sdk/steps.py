@@ -287,7 +287,7 @@ def _failure(error: Exception, policy: Step) -> dict[str, Any]:
     if isinstance(cause, FunctionError):  # the step's own refusal, or a function's that it called
         failure["status"] = str(cause.status)
         is_final = is_final or is_final_status(cause.status)
-        if cause.response is not None:
+        if cause.response is not None and "http" not in failure:
             failure["response"] = failed_responses.response_to_text(cause.response)
     return failure | ({"permanent": True} if is_final else {})
 
