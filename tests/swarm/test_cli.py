@@ -29,7 +29,7 @@ def handle():
 
 def test_access_changes_at_once_without_a_controller(funker, engine, write_function, name):
     source = write_function("def handle():\n    return 1\n", name=name)
-    for options, label in (((), "false"), (("--public",), "true"), ((), "false")):
+    for options, label in (((), "false"), (("--public",), "true"), (("--no-public",), "false")):
         funker.ok("deploy", source, "--replicas", "1", *options)
         labels = engine.services.get(name).attrs["Spec"]["Labels"]
         assert (labels.get("funker.http.public"), labels.get(RESTRICTED_ACCESS)) == (label, None)
