@@ -22,7 +22,7 @@ from funker.spec.parse.masking import hidden
 from funker.spec.parse.templates import as_text, without_swarm
 from funker.spec.parse.text_files import MAX_SETTINGS_BYTES, TextError, read_text
 from funker.spec.parse.values import SpecError
-from funker.spec.reserved_variables import RESERVED_VARIABLES, SETTING_VARIABLES
+from funker.spec.reserved_variables import HASH_SEED_VARIABLE, RESERVED_VARIABLES, SETTING_VARIABLES
 from funker.spec.settings_table import SETTINGS
 
 #: Holds the function's image, which replicas report in call records.
@@ -88,6 +88,8 @@ def settings_of(variables: Mapping[str, str], mounts: Iterable[Mount] = ()) -> d
     internal = (
         RESERVED_VARIABLES.keys() | SETTING_VARIABLES.keys() | volume_variables(mounts).keys()
     )
+    if variables.get("PYTHONHASHSEED") == variables.get(HASH_SEED_VARIABLE):
+        internal.add("PYTHONHASHSEED")
     fields: dict[str, Any] = {
         "env": {name: text for name, text in variables.items() if name not in internal}
     }

@@ -10,6 +10,8 @@ from funker.spec.settings_table import SETTINGS
 
 #: Not reserved: users may set it directly, to avoid the other defaults that `--port` implies.
 PORT_VARIABLE = "FUNKER_SERVER_PORT"
+#: Holds the seed that the backend has given to the function. See `backends.hash_seed`.
+HASH_SEED_VARIABLE = "FUNKER_HASH_SEED"
 #: Variables that pass settings to replicas, each with a hint that names the setting's flag.
 SETTING_VARIABLES = {
     setting.variable: f"use `{setting.flag}`" for setting in SETTINGS.values() if setting.variable
@@ -18,6 +20,7 @@ SETTING_VARIABLES = {
 RESERVED_VARIABLES = {
     "FUNKER_FUNCTION": "the function's name is the name of its service",
     "FUNKER_FUNCTION_IMAGE": "each deploy sets it to the function's image",
+    HASH_SEED_VARIABLE: "set PYTHONHASHSEED instead",
     "FUNKER_EXEC": "only release commands and other one-off commands have it",
     "FUNKER_SECRET_FILES": "each deploy sets it from the targets of `--secret`",
     "FUNKER_NODE": "each replica gets the name of its node",

@@ -20,7 +20,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from funker.backends.local import function_secrets, restore
+from funker.backends.local import function_secrets, hash_seeds, restore
 from funker.backends.local.builder import runtime_files, snapshot, volumes
 from funker.backends.local.controller_keys import ensure_function_key
 from funker.backends.local.logs import LogWriter
@@ -329,6 +329,7 @@ class Supervisor:
         return {
             **runtime_variables,
             **image.variables,
+            **hash_seeds.variables(self._state, record.spec.name),
             "FUNKER_HANDLER": image.handler,
             "FUNKER_JAVASCRIPT": image.node,
             **function_secrets.paths(self._state, record.spec),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from funker.backends import hash_seed
 from funker.backends.errors import ImageMissing
 from funker.backends.models import PreparedImage
 from funker.backends.swarm.engine.client import Engine
@@ -80,6 +81,8 @@ def set_image(spec: ServiceSpec, image: str, image_name: str) -> None:
     container = spec["TaskTemplate"]["ContainerSpec"]
     container["Image"] = image
     variables = variables_of(spec) | {IMAGE_VARIABLE: image}
+    if IMAGE_VARIABLE in variables_of(spec):  # a stack file would take the seed away again
+        variables = hash_seed.variables(hash_seed.new()) | variables
     container["Env"] = [f"{key}={value}" for key, value in sorted(variables.items())]
     # The current runtime may drain for longer than the one that the service was made for.
     grace = max(grace_period_of(spec), stop_settings(spec).stop_grace)

@@ -22,6 +22,7 @@ from funker.images.plan import (
     join_lines,
 )
 from funker.images.runtime import SECRET_SUPPORT, VERSION_VARIABLE, runtime_version
+from funker.protocol.key_files import CLIENT_FILE
 from funker.spec.web_defaults import is_root
 
 #: The user that runs handlers. Secrets refer to this ID in `uid=`. It also gets a passwd entry,
@@ -89,9 +90,15 @@ _INSTALL_RUNTIME = (
     "&& rm -r /opt/funker && python3 -I -c 'import funker.client, funker_runtime'"
 )
 
+#: A stack file's function has no seed from a backend, so it derives one from the key that it has.
+_DEFAULT_HASH_SEED = (
+    f'if [ -z "$PYTHONHASHSEED" ] && [ -r {CLIENT_FILE} ]; then '
+    f'PYTHONHASHSEED=$(cksum < {CLIENT_FILE}); export PYTHONHASHSEED="${{PYTHONHASHSEED%% *}}"; fi'
+)
 # The launcher is isolated from the function, which may set PATH or PYTHONPATH, or have a `json.py`.
 _INSTALL_REPLICA = (
     "printf '%s\\n' '#!/bin/sh' 'export FUNKER_PYTHONPATH=\"$PYTHONPATH\"; unset PYTHONPATH' "
+    f"'{_DEFAULT_HASH_SEED}' "
     """"exec $(command -v python3) -P -m funker_runtime \\"\\$@\\"" """
     f"> {REPLICA_LAUNCHER} && chmod +x {REPLICA_LAUNCHER}"
 )

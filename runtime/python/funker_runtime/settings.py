@@ -43,6 +43,7 @@ FUNKER_URL        the gateway URL through which the function calls other functio
                   (`http://funker-gateway:8080`, if there is a key)
 FUNKER_APP_URL    a web app's own URL, for the app to read. A deploy sets it, unless you do
 FUNKER_FUNCTION_IMAGE  the image's name, for the call history
+FUNKER_HASH_SEED  the function's random seed, which is also its PYTHONHASHSEED unless you set that
 FUNKER_REPLICA    the replica's name in results and logs (the task's or the host's name)
 FUNKER_ISOLATION  `container`: the replica runs one call and exits. `process`: the replica keeps
                   running, and each call gets a fresh process. `none`: all calls share one process

@@ -8,6 +8,7 @@ import tempfile
 from collections.abc import Mapping, Sequence
 
 from funker.backends.errors import BackendError
+from funker.backends.local import hash_seeds
 from funker.backends.local.builder import runtime_files, snapshot, volumes
 from funker.backends.local.state import StateDirectory
 from funker.images.files.temporary_directory import temporary_directory
@@ -72,6 +73,7 @@ def run_with_settings(
         "FUNKER_JAVASCRIPT": image.node,
         "FUNKER_COMMAND": json.dumps(image.command) if image.is_program else "",
         **secrets,
+        **hash_seeds.variables(state, spec.name),
         **environment(spec),
         **volumes.variables(state, spec),
         "FUNKER_FUNCTION": spec.name,

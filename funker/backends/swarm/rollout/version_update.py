@@ -27,7 +27,7 @@ from funker.backends.swarm.rollout.release_command import (
 )
 from funker.backends.swarm.rollout.replica_readiness import has_loaded, wait_for_tasks
 from funker.backends.swarm.rollout.service_change import ServiceChange
-from funker.backends.swarm.services import log_rotation
+from funker.backends.swarm.services import hash_seeds, log_rotation
 from funker.backends.swarm.services.components import is_adopted_service
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import network_names, retry_without_removed_networks
@@ -217,6 +217,7 @@ class ServiceRollout:
         )
         desired_spec = service_spec(resolved.spec, resolved.swarm)
         separate(self._engine, desired_spec, removed_networks=removed_networks)
+        hash_seeds.add(self._engine, desired_spec, self._before)
         if self._before and (created := labels_of(self._before).get(CREATED_LABEL)):
             desired_spec["Labels"][CREATED_LABEL] = created
         if self._before:  # so that an unchanged function has equal labels

@@ -23,5 +23,6 @@ log_rotation       limits the size of container logs
 lint               finds settings that lose or delay calls
 components         finds the controller's services
 function_keys      the keys with which replicas authenticate to the router
+hash_seeds         keeps a function's hash seed in the variables of its service
 store              stores data as configs and secrets
 """
