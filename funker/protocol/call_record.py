@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
@@ -11,11 +12,24 @@ SERVER_ERROR = "server_error"
 CLIENT_ERROR = "client_error"
 #: Recorded paths are truncated to this length.
 MAX_PATH_CHARS = 200
+#: A record keeps this many frames from each end of a longer stack, and this much of each frame.
+_FRAMES_PER_END = 15
+_MAX_FRAME_CHARS = 300
+#: Python's frame with its line of source code, also in an exception group, or JavaScript's.
+_FRAME = r'(?m)^([ |]+)File ".+", line \d+.*(?:\n\1  [^ ^~].*)?|^ +at .+:\d+\)?$'
 
 
 def outcome_of_status(status: int) -> tuple[str, str]:
     """Return the outcome and the error message of a call that responded with this status."""
     return (SERVER_ERROR, f"responded with status {status}") if status >= 500 else ("ok", "")
+
+
+def stack_frames(traceback: str) -> str | None:
+    """Return a traceback without the texts of its exceptions, which may hold users' data."""
+    frames = [match[0][:_MAX_FRAME_CHARS] for match in re.finditer(_FRAME, traceback)]
+    if len(frames) > 2 * _FRAMES_PER_END:
+        frames[_FRAMES_PER_END:-_FRAMES_PER_END] = ["  …"]
+    return "\n".join(frames) or None
 
 
 class CallRecord(NamedTuple):
@@ -69,6 +83,8 @@ class CallRecord(NamedTuple):
     #: The portion of `run_ms` after the response began, which doesn't count as latency. None unless
     #: the response was streamed.
     stream_ms: int | None = None
+    #: The frames of the error's traceback. See `stack_frames`.
+    frames: str | None = None
 
     @property
     def took_ms(self) -> int:

@@ -159,7 +159,7 @@ def _show_tree(
     sections = {
         "input": payload_sample.get("input") or payload_sample.get("query"),
         "response": payload_sample.get("answer"),
-        "traceback": payload_sample.get("traceback"),
+        "traceback": payload_sample.get("traceback") or call.frames,
         "output": call.output,
     }
     for title, text in sections.items():

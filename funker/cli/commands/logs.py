@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+import collections
+import itertools
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from funker.cli import call_history, options, output
+from funker.cli import call_history, lost_logs, options, output
 from funker.cli.exit_codes import UsageError
 from funker.cli.output import Format, as_json
 from funker.cli.projects import current_project
@@ -22,8 +24,6 @@ if TYPE_CHECKING:
     from funker.backends.interfaces.function_reader import FunctionReader
     from funker.backends.models import LogLine
 
-#: Tolerated clock skew between a node and the controller, in seconds.
-MAX_CLOCK_SKEW_S = 60.0
 #: Margin around a proxied request, whose record has the time at which the gateway reported it.
 REQUEST_MARGIN_S = 2.0
 #: Maximum length of the list of functions in a hint.
@@ -77,7 +77,8 @@ def logs(
     """Show the logs of a function or a project.
 
     Lines that the function wrote to stderr go to stderr. With --call, all output of that call goes
-    to stdout. If the logs no longer contain it, the last lines stored by the controller are shown.
+    to stdout. If the logs no longer contain that call, or a recent one that has failed, the call
+    history supplies its last lines and its stack's frames.
     """
     json = options.resolve_format(format, json, default=Format.TABLE) is Format.JSON
     last = parse_tail(tail)
@@ -97,7 +98,11 @@ def logs(
         return
     backend = session.backend()
     streams = [backend.logs(each, follow=follow, tail=last, since=start) for each in names]
-    for line in _merged(streams, follow=follow):
+    lines: Iterable[LogLine] = _merged(streams, follow=follow)
+    if last is None or (last and not follow):
+        lost = [iter(lost_logs.of_failed_calls(session, each, router, start)) for each in names]
+        lines = _with_lost(lines, _merged(lost, follow=False), follow=follow, tail=last)
+    for line in lines:
         if json:
             output.data(as_object(line), needs_reader=True)
             continue
@@ -151,6 +156,18 @@ def _merged(streams: Sequence[Iterator[LogLine]], *, follow: bool) -> Iterator[L
     return heapq.merge(*streams, key=_unix_time)
 
 
+def _with_lost(
+    lines: Iterable[LogLine], lost: Iterator[LogLine], *, follow: bool, tail: int | None
+) -> Iterable[LogLine]:
+    """Insert the lines that the history has supplied. They displace others of the `tail`."""
+    if follow:
+        return itertools.chain(lost, lines)
+    if not (restored := [*lost]):
+        return lines
+    merged = _merged([iter(restored), iter(lines)], follow=False)
+    return merged if tail is None else collections.deque(merged, maxlen=tail)
+
+
 def _unix_time(line: LogLine) -> float:
     return datetime.fromisoformat(line.time).timestamp() if line.time else 0.0
 
@@ -181,7 +198,7 @@ def _show_call(
     if lookup_error and not lines:
         raise lookup_error
     if record and not lines:
-        lines = _lines_from_record(record)
+        lines = [*lost_logs.lines_of(record)]
     for line in lines if tail is None else lines[max(0, len(lines) - tail) :]:
         output.data(as_object(line) if json else f"{line.text}\n")
     for text in call_history.describe_call(record, now=time.time()) if record else ():
@@ -192,10 +209,8 @@ def _lines_from_log(
     backend: FunctionReader, name: str, id: str, record: CallRecord | None
 ) -> list[LogLine]:
     """Return the log lines of a call. Raises `UsageError` if the id prefix is ambiguous."""
-    since = None
-    if record and record.at is not None and record.run_ms is not None:
-        duration_ms = (record.queue_ms or 0) + (record.start_ms or 0) + record.run_ms
-        since = record.at - duration_ms / 1000 - MAX_CLOCK_SKEW_S
+    is_finished = record and record.at is not None and record.run_ms is not None
+    since = lost_logs.log_start(record) if record and is_finished else None
     id_prefix = record.id if record else id
     log = [*backend.logs(name, since=since)]
     lines = [line for line in log if line.call and line.call.startswith(id_prefix)]
@@ -218,16 +233,6 @@ def _lines_during(request: CallRecord, log: list[LogLine]) -> list[LogLine]:
         for line in log
         if line.is_from(request.replica) and line.time and not line.call
         if start <= _unix_time(line) <= end
-    ]
-
-
-def _lines_from_record(record: CallRecord) -> list[LogLine]:
-    """Return the tail of a call's output that is stored in its call record."""
-    from funker.backends.models import LogLine
-
-    return [
-        LogLine(text=text, stream="stdout", replica=record.replica or "", call=record.id)
-        for text in (record.output or "").splitlines()
     ]
 
 

@@ -39,7 +39,7 @@ function Call({ id, me }) {
       <${TextSection} title="Input" text=${pretty(input)} size=${call.body_size}
         none=${call.contents ? (sample.input === null ? "The input is binary." : "No input.") : unavailableText} />
       ${isError
-        ? html`<${TextSection} title="Error" text=${(sample.traceback || call.message || call.outcome).trim()} bad />`
+        ? html`<${TextSection} title="Error" text=${(sample.traceback || `${call.message || call.outcome}\n${call.frames ?? ""}`).trim()} bad />`
         : html`<${TextSection} title="Result" text=${pretty(sample.answer ?? "")} size=${call.answer_size}
             none=${call.contents ? (sample.answer === null ? "The result is binary." : "The result was empty or streamed.") : "The result isn’t available either."} />`}
       <${TextSection} title="Logs" text=${call.output} none="No logs." wide />

@@ -250,3 +250,16 @@ def test_without_a_name_the_errors_have_hints(run_cli, shop, monkeypatch, tmp_pa
         "Name a function: `funker logs NAME`. There are add, echo.\n"
     )
     assert "--environment needs a project" in run_cli("logs", "--environment", "staging")[2]
+
+
+def test_a_failed_call_that_the_log_has_lost_comes_from_the_history(run_cli, set_status, log_lines):
+    failure = {"outcome": "function_error", "message": "KeyError: 1", "frames": '  File "a.py"'}
+    set_status(records=[call_record(output="looking", **failure)])
+    later = LogLine(text="later", stream="stdout", time="2999-01-01T00:00:00Z", call=OTHER_ID)
+    log_lines.append(later)
+    _, out, err = run_cli("logs", "add")
+    assert out == "add.1.task    | looking\nlater\n"
+    assert err == 'add.1.task    |   File "a.py"\nadd.1.task    | KeyError: 1\n'
+    assert run_cli("logs", "add", "--tail", "1")[1:] == ("later\n", "")
+    log_lines.append(LogLine(text="still there", stream="stderr", call=ID))
+    assert run_cli("logs", "add")[1:] == ("later\n", "still there\n")

@@ -12,7 +12,7 @@ from dataclasses import replace
 from itertools import islice
 from typing import Any
 
-from funker.protocol.call_record import MAX_PATH_CHARS, CallRecord, outcome_of_status
+from funker.protocol.call_record import MAX_PATH_CHARS, CallRecord, outcome_of_status, stack_frames
 from funker.protocol.errors import CODES, BadRequest, CallError, Cancelled
 from funker.protocol.key_permissions import is_reserved
 from funker.protocol.messages import Denied, Error
@@ -110,6 +110,7 @@ def build_record(
             path,
             status,
             None if call.streaming_since is None else round((now - call.streaming_since) * 1000),
+            None if error is None else stack_frames(error.traceback),
         )
     )
 

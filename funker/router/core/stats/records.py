@@ -34,9 +34,8 @@ class CallRow(Row):
         self.record = record
         self.header = header
         self.output = (record.output or "")[-MAX_OUTPUT_CHARS:]
-        super().__init__(
-            at, _ROW_OVERHEAD_BYTES + len(header) + len(self.output) + len(record.message or "")
-        )
+        error_size = len(record.message or "") + len(record.frames or "")
+        super().__init__(at, _ROW_OVERHEAD_BYTES + len(header) + len(self.output) + error_size)
 
     def values(self) -> list[object]:
         values: list[object] = [*self.record]
