@@ -225,7 +225,7 @@ class AmbiguousFunction(CallError):
 
 
 class InitFailed(CallError):
-    """Raised when the handler can't be loaded: an import fails, or the callable is missing.
+    """Raised when the handler can't begin: it is missing, or an import or a hook fails.
 
     Deploy a version that can be loaded.
     """

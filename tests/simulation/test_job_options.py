@@ -6,7 +6,7 @@ from collections import Counter, defaultdict
 import pytest
 
 from funker.jobs.queue import retries
-from funker.jobs.queue.scheduling.expiry import MAX_LOAD_WAIT_S
+from funker.jobs.queue.retries import MAX_LOAD_WAIT_S
 from funker.jobs.triggers import cron
 from funker.names.canaries import canary_of
 from funker.protocol.retry_policy import backoff_delay

@@ -25,6 +25,9 @@ INITIAL_BACKOFF_S = 1.0
 TRANSIENT_ERRORS = frozenset({"router_unavailable", "queue_full", "deadline_exceeded"})
 #: Errors after which a workflow resumes automatically, even without `retries`.
 CRASH_ERRORS = frozenset({"replica_lost", "function_crashed"})
+#: How long a due job waits for a handler that can't be loaded.
+MAX_LOAD_WAIT_S = 3600.0
+LOAD_WAIT_HINT = "The job has waited an hour for its handler to load."
 _WORKFLOW_ADVICE = (
     "No step had begun. If the function has all its effects in steps, deploy it with `--workflow`, "
     "and such a job resumes by itself."
@@ -171,9 +174,13 @@ def _after_error(
     if outcome.code == "cancelled":
         return Transition(State.CANCELLED, failures=failures, error=error)
     if outcome.code == InitFailed.code:
-        # Only a call that was about to run gets this error. `scheduling.expiry` limits the wait.
         if cancel_requested:
             return Transition(State.CANCELLED, failures=failures)
+        # A replica whose hooks fail counts as loaded, so `scheduling.expiry` can't limit this wait.
+        since = json.loads(job.error or "{}").get("since", now)
+        if now - since >= MAX_LOAD_WAIT_S:
+            return Transition(State.DEAD, failures=failures, error=error | {"hint": LOAD_WAIT_HINT})
+        error["since"] = since
         due_at = now + backoff_delay(job.id, job.attempt, INITIAL_BACKOFF_S)
         return Transition(State.WAITING, due_at, failures, error=error, is_paused=job.is_paused)
     if progress.open_step and not job.idempotent:

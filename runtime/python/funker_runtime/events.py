@@ -98,6 +98,13 @@ class BodyConsumed(Event):
     slot: int = 0
 
 
+class Preparing(Event):
+    """The worker has begun its `after_fork` hooks, or is about to call the handler after them."""
+
+    is_over: bool
+    slot: int = 0
+
+
 class Raised(Event):
     """The handler raised an exception, or returned a value that can't be encoded."""
 

@@ -90,6 +90,7 @@ from funker_runtime.events import (
     LoadFailed,
     PeerDisconnected,
     PoolDied,
+    Preparing,
     Raised,
     Received,
     Reconnect,
@@ -275,7 +276,11 @@ class Replica:
                         invalid_arguments=event.invalid_arguments,
                         http=event.http,
                     )
-                    self._fail_call(run, error, now)
+                    self._fail_call(run, run.attributed(error), now)
+                    run.is_preparing = False
+            case Preparing(is_over, slot):
+                if (run := self._slots[slot].run) is not None:
+                    run.is_preparing = not is_over
             case RouterConnected():
                 self._leases.revoke_all()  # another router couldn't recall them
                 self._router.connected(now)
@@ -748,6 +753,7 @@ class Replica:
                 code="function_crashed",
                 message=f"the function's process {death.how} before it returned a result",
             )
+            error = run.attributed(error)
             process = {**death.process, **error.process}
             tail = death.output_tail
             self._finish(run, error.replace(output_tail=tail, process=process), now)

@@ -63,6 +63,7 @@ class Run:
         "hold_until",
         "idle_timeout_s",
         "is_leased",
+        "is_preparing",
         "is_streamed",
         "next_heartbeat_at",
         "outcome",
@@ -84,6 +85,8 @@ class Run:
         self.caller = caller
         #: Whether the caller is a gateway with a lease, and the call hasn't been handed over.
         self.is_leased = False
+        #: Whether the worker is running `after_fork` hooks, so that the handler hasn't begun.
+        self.is_preparing = False
         #: None while the call waits for a slot, and once the call has an outcome.
         self.slot: Slot | None = None
         self.caller_gone_at: float | None = None
@@ -182,6 +185,14 @@ class Run:
             return Error(code="deadline_exceeded", message=message)
         message = f"ran longer than its timeout of {self.timeout:g} s"
         return Error(code="function_timeout", message=message)
+
+    def attributed(self, error: Error) -> Error:
+        """Return the error of a call whose worker has sent its last message."""
+        if not self.is_preparing or error.code in ("cancelled", "deadline_exceeded"):
+            return error
+        message = f"an `after_fork` hook has failed: {error.message}"
+        flags = {"retry_safe": True, "permanent": False, "invalid_arguments": False}
+        return error.replace(code="init_failed", message=message, http=None, **flags)
 
     def grace_until(self, error: Error) -> float:
         """Return until when the call may go on if `error` stops it, but can't interrupt it.

@@ -12,6 +12,7 @@ from funker.jobs.db.prepared import Prepared
 from funker.jobs.db.schema import IS_DUE, IS_HELD, MAY_EXPIRE, jobs
 from funker.jobs.queue import callbacks, concurrency_keys, parents
 from funker.jobs.queue.hidden_errors import hide_in_transition
+from funker.jobs.queue.retries import LOAD_WAIT_HINT, MAX_LOAD_WAIT_S
 from funker.jobs.queue.store import DueJob, Job, State, Store, Transition
 from funker.protocol.errors import InitFailed
 from funker.protocol.key_permissions import ANONYMOUS_OWNER
@@ -20,8 +21,6 @@ from funker.telemetry.job_backlog import JobCapacity
 
 #: Maximum number of jobs to fail per transaction.
 EXPIRY_BATCH_SIZE = 200
-#: How long a due job waits for a handler that can't be loaded.
-MAX_LOAD_WAIT_S = 3600.0
 EXPIRED = Error(code="deadline_exceeded", message="the job's deadline passed while it waited")
 _ENDED = Transition(State.DEAD, error={"code": EXPIRED.code, "message": EXPIRED.message})
 
@@ -67,7 +66,7 @@ def expire_unloadable(store: Store, capacities: Mapping[str, JobCapacity], now: 
         error = {
             "code": InitFailed.code,
             "message": capacity.load_error,
-            "hint": "The job has waited an hour for its handler to load.",
+            "hint": LOAD_WAIT_HINT,
         }
         values = {"ended_at": now, "error": json.dumps(error), "before": now - MAX_LOAD_WAIT_S}
         with store.transaction():

@@ -24,7 +24,7 @@ import zmq
 
 from funker.util import linux_calls
 from funker_runtime import linux
-from funker_runtime.events import Died, Event, Loaded, PoolDied, ResultStreamStarted
+from funker_runtime.events import Died, Event, Loaded, PoolDied, Preparing, ResultStreamStarted
 from funker_runtime.invocation import worker_link
 from funker_runtime.isolation.worker_events import (
     OUTPUT_TIMEOUT_S,
@@ -216,7 +216,7 @@ class ProcessIsolation:
             events.append(
                 event_from(message, body, slot_worker.number, slot_worker.output.log_message)
             )
-            if type(events[-1]) is ResultStreamStarted:
+            if type(events[-1]) in (Preparing, ResultStreamStarted):
                 return True
         except BlockingIOError:
             return False

@@ -5,6 +5,7 @@ session and process group, and talks to the main process over one socket (`worke
 
     worker → main   {"loaded": true} | {"failed": …}
     main → worker   {"warm": true} + JSON  → echoed    {"call": {…header}} + body
+    worker → main   {"prepared": false}, then true, around any `after_fork` hooks
     worker → main   {"begun": {content_type, http, items}} + the socket of a streamed result
     worker → main   {"answer": {content_type, http, items}} + body | {"oversized": bytes}
                     | {"error": {…}}, each with `process`, the call's resource usage
@@ -144,7 +145,9 @@ def run_call(
         os.environ["FUNKER_CALL_ID"] = id
     try:
         if not warm_up and "funker_runtime.sdk.hooks" in sys.modules:
+            send(link, {"prepared": False})
             sys.modules["funker_runtime.sdk.hooks"].run()
+            send(link, {"prepared": True})
         outcome, result_body = result_message(
             invoke(function, message["call"], require_body(body)), max_body
         )

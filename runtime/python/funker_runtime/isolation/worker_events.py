@@ -11,7 +11,14 @@ from typing import Any
 from funker.util.signal_names import signal_name
 from funker_runtime.codec import results
 from funker_runtime.codec.caller_errors import is_valid_http
-from funker_runtime.events import Event, LoadFailed, Raised, ResultStreamStarted, Returned
+from funker_runtime.events import (
+    Event,
+    LoadFailed,
+    Preparing,
+    Raised,
+    ResultStreamStarted,
+    Returned,
+)
 
 #: How long to wait for a dead worker's last output. Bounded because the log may be blocked.
 OUTPUT_TIMEOUT_S = 0.2
@@ -54,6 +61,8 @@ def event_from(
                 raise ValueError("a worker streams its result, but sent a file instead of a socket")
             has_items = head.get("items") is True
             return ResultStreamStarted(content_type, slot, head.get("http"), has_items, source)
+    elif type(is_over := message.get("prepared")) is bool:
+        return Preparing(is_over, slot)
     elif type(size := message.get("oversized")) is int:
         return Returned("", b"", slot, size, process=process)
     elif type(error := message.get("error")) is dict:

@@ -22,10 +22,9 @@ def after_fork(hook: Hook) -> Hook:
             global database
             database = psycopg.connect(...)
 
-    Hooks run in the order of registration, once the call has arrived. An error in a hook reaches
-    the caller like an error in the handler. With `isolation: none`, hooks run once when the process
-    starts, and an error keeps it from starting. An `async def` hook runs in the handler's event
-    loop.
+    Hooks run in the order of registration, once the call has arrived. If one fails, the call gets
+    `InitFailed`, and a job waits without using up its retries. With `isolation: none`, hooks run
+    once when the process starts. An `async def` hook runs in the handler's event loop.
     """
     _hooks.append(hook)
     return hook

@@ -132,3 +132,12 @@ def test_a_job_that_has_expired_is_not_suspended():
     ended = after_call(JOB._replace(expires_at=NOW), Result(id=ID), NOW, progress=Progress(NOW))
     assert ended.state == State.DEAD
     assert ended.error == {"code": "deadline_exceeded", "message": "the job's deadline passed"}
+
+
+def test_a_job_waits_an_hour_for_a_handler_that_cannot_begin():
+    first = failed("init_failed", safe=True)
+    waiting = JOB._replace(error=json.dumps(first.error))
+    error = Error(code="init_failed", message="no", retry_safe=True)
+    later, last = (after_call(waiting, error, NOW + seconds) for seconds in (3599, 3600))
+    assert (later.state, later.failures, later.error) == (State.WAITING, 1, first.error)
+    assert (last.state, Error(**last.error).code) == (State.DEAD, "init_failed")
