@@ -14,6 +14,7 @@ from collections.abc import Mapping
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from funker.client.early_effects import EarlyEffects
 from funker.protocol.errors import FunkerError
 
 if TYPE_CHECKING:
@@ -28,6 +29,8 @@ class RunningCall(NamedTuple):
 
 #: The current call, in a process that serves several concurrently. None if it serves only one.
 current_call: ContextVar[RunningCall | None] = ContextVar("funker_running_call", default=None)
+#: The name of the workflow's step that is running in this context.
+current_step: ContextVar[str] = ContextVar("funker_step", default="")
 
 _is_id = re.compile(r"[0-9a-f]{32}").fullmatch
 
@@ -58,12 +61,14 @@ class RunningJob:
     def __init__(self, call: Mapping[str, Any]) -> None:
         self.call = call
         self.started_at = time.monotonic()
+        self.pid = os.getpid()
         #: The handler's thread, and its task if it is async.
         self.thread_id = get_ident()
         self.task: Task[Any] | None = None
         #: The IDs of the threads that existed before the call.
         self.earlier_threads = frozenset(sys._current_frames())
         self.run: Any = None
+        self.early_effects = EarlyEffects()
         #: Set once the job is suspended: the steps that it waits for, one per line. Never reset.
         self.suspended_on: str | None = None
         #: Set if the job can't continue, whatever the handler does.

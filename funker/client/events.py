@@ -7,8 +7,9 @@ import os
 from base64 import b64encode
 from typing import Any
 
-from funker.client import jobs_api
+from funker.client import effects, jobs_api
 from funker.client.call_encoding import NOTHING, encode_arguments
+from funker.client.early_effects import Effect
 from funker.client.jobs import send_jobs_request
 from funker.protocol.messages import JSON
 from funker.protocol.type_parameter import types_of, with_types
@@ -33,10 +34,18 @@ def publish(
     - `in_environment`: deliver the event in this environment instead of the caller's.
     """
     event = build_event(type, data, attributes)
-    send_jobs_request(
-        jobs_api.publish([event], environment=in_environment), deadline=PUBLISH_TIMEOUT_S
-    )
-    return str(event["id"])
+
+    def describe() -> Effect:
+        content = [in_environment, event | {"id": attributes.get("id")}]
+        return Effect(f"publish {type}", json.dumps(content).encode(), is_repeatable=True)
+
+    def send(key: str) -> str:
+        keyed = event | {"id": attributes.get("id", key)} if key else event
+        request = jobs_api.publish([keyed], environment=in_environment)
+        send_jobs_request(request, deadline=PUBLISH_TIMEOUT_S)
+        return str(keyed["id"])
+
+    return effects.request(describe, send)
 
 
 def build_event(type: str, data: Any, attributes: dict[str, str]) -> dict[str, Any]:

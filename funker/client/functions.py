@@ -5,16 +5,17 @@ from __future__ import annotations
 import collections
 import threading
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
+from funker.client import effects
 from funker.client.call_encoding import NOTHING, decode_result, encode_arguments, request
 from funker.client.caller_settings import max_body, name_in_environment, own_service
 from funker.client.caller_warnings import warn_caller
+from funker.client.early_effects import Effect
 from funker.client.transport import pool
 from funker.protocol.messages import Call, Error, Result
 
 if TYPE_CHECKING:
-    from concurrent.futures import Future
     from datetime import datetime
 
     from funker.client.builtin_request import BuiltinRequest
@@ -22,6 +23,8 @@ if TYPE_CHECKING:
     from funker.client.jobs_api import Submitted
     from funker.client.transport.stream import Stream
     from funker.client.transport.stream_reader import StreamReader
+
+T = TypeVar("T")
 
 #: Sends a call from a coroutine, with an optional upload `body`. Returns the outcome, or a reader
 #: as soon as a streamed result starts.
@@ -107,11 +110,11 @@ class Function(NamedTuple):
     address: str = ""
 
     def __call__(self, value: Any = NOTHING, /, **kwargs: Any) -> Any:
-        return self._call(value, kwargs, None)
+        return decode_result(effects.run(*self._as_effect(value, kwargs)), self.name)
 
     async def aio(self, value: Any = NOTHING, /, **kwargs: Any) -> Any:
         """Call the function from a coroutine. Cancelling the task cancels the call."""
-        return decode_result(await self._begin_in_loop(value, kwargs), self.name)
+        return await self._call_in_loop(value, kwargs)
 
     def stream(self, value: Any = NOTHING, /, **kwargs: Any) -> Stream:
         """Call the function and stream its result. See `funker.stream`.
@@ -175,20 +178,39 @@ class Function(NamedTuple):
         other value as the only argument. The first error is raised, and cancels all running calls.
         """
         cancel = threading.Event()
-        futures: collections.deque[Future[Any]] = collections.deque()
+        pending: collections.deque[Callable[[], Result | Error]] = collections.deque()
         try:
             for value in values:
-                futures.append(pool.threads().submit(self._call, value, {}, cancel))
-                if len(futures) >= concurrency:
-                    yield futures.popleft().result()
-            while futures:
-                yield futures.popleft().result()
+                pending.append(effects.start(*self._as_effect(value, {}, cancel)))
+                if len(pending) >= concurrency:
+                    yield decode_result(pending.popleft()(), self.name)
+            while pending:
+                yield decode_result(pending.popleft()(), self.name)
         finally:
             cancel.set()
 
-    def _call(self, value: Any, kwargs: Mapping[str, Any], cancel: threading.Event | None) -> Any:
-        outcome = self._begin(value, kwargs, cancel=cancel)
-        assert isinstance(outcome, Result | Error)  # the call didn't request streaming
+    def _describe(self, verb: str, value: Any, kwargs: Mapping[str, Any]) -> Effect:
+        """Raises `TypeError` for values that can't be sent. A file counts as any other."""
+        _, body = self._encode(b"" if is_stream_source(value) else value, kwargs)
+        return Effect(f"{verb} {self.name}", body, self.idempotent)
+
+    def _as_effect(
+        self, value: Any, kwargs: Mapping[str, Any], cancel: threading.Event | None = None
+    ) -> tuple[effects.Describe, effects.Send[Result | Error]]:
+        def send(_key: str) -> Result | Error:
+            outcome = self._begin(value, kwargs, cancel=cancel)
+            assert isinstance(outcome, Result | Error)  # the call didn't request streaming
+            return outcome
+
+        return lambda: self._describe("call", value, kwargs), send
+
+    async def _call_in_loop(
+        self, value: Any, kwargs: Mapping[str, Any], begin: Begin | None = None
+    ) -> Any:
+        outcome = await effects.run_async(
+            lambda: self._describe("call", value, kwargs),
+            lambda _key: self._begin_in_loop(value, kwargs, begin),
+        )
         return decode_result(outcome, self.name)
 
     def _stream(
@@ -197,10 +219,12 @@ class Function(NamedTuple):
         from funker.client.transport.stream import Stream
         from funker.protocol.flow_control import WINDOW_BYTES
 
+        def begin(send: Callable[..., T], *arguments: Any) -> T:
+            effects.refuse_in_workflow(f"stream {self.name}", "a stream has no single result")
+            return send(value, kwargs, *arguments, window=WINDOW_BYTES)
+
         return Stream(
-            self.name,
-            lambda: self._begin(value, kwargs, window=WINDOW_BYTES),
-            lambda: self._begin_in_loop(value, kwargs, begin_in_loop, window=WINDOW_BYTES),
+            self.name, lambda: begin(self._begin), lambda: begin(self._begin_in_loop, begin_in_loop)
         )
 
     def _begin(
@@ -261,9 +285,7 @@ class Function(NamedTuple):
 
     def request(self, value: Any, kwargs: Mapping[str, Any]) -> Call:
         """Return a new call, ready to be sent. Raises `TypeError` for values that can't be sent."""
-        if kwargs and value is not NOTHING:
-            raise TypeError(f"{self.name} takes keyword arguments or one value, not both")
-        content_type, body = encode_arguments(kwargs if value is NOTHING else value)
+        content_type, body = self._encode(value, kwargs)
         return request(
             self.name if self.address else name_in_environment(self.name),
             body,
@@ -273,6 +295,11 @@ class Function(NamedTuple):
             idempotent=self.idempotent,
             service=own_service(),
         )
+
+    def _encode(self, value: Any, kwargs: Mapping[str, Any]) -> tuple[str, bytes]:
+        if kwargs and value is not NOTHING:
+            raise TypeError(f"{self.name} takes keyword arguments or one value, not both")
+        return encode_arguments(kwargs if value is NOTHING else value)
 
 
 class Submission(NamedTuple):
@@ -289,7 +316,19 @@ class Submission(NamedTuple):
         """
         from funker.client import jobs  # only needed here
 
-        return jobs.submitted(jobs.send_jobs_request(self._request(value, kwargs)))
+        def describe() -> Effect:
+            return self.function._describe("submit", value, kwargs)._replace(is_repeatable=True)
+
+        def send(key: str) -> Submitted:
+            return jobs.send_jobs_request(self._with_key(key)._request(value, kwargs))
+
+        return jobs.submitted(effects.request(describe, send))
+
+    def _with_key(self, key: str) -> Submission:
+        """Return the submission with this idempotency key, unless it has one of its own."""
+        if not key or self.options.get("idempotency_key"):
+            return self
+        return self._replace(options={**self.options, "idempotency_key": key})
 
     def _request(self, value: Any, kwargs: dict[str, Any]) -> BuiltinRequest[Submitted]:
         from funker.client import jobs_api

@@ -16,10 +16,11 @@ from base64 import b64decode
 from collections.abc import Callable, Generator, Mapping
 from typing import Any, TypeVar, cast
 
-from funker.client import call_encoding, failed_responses, jobs_api
+from funker.client import call_encoding, effects, failed_responses, jobs_api
 from funker.client.builtin_request import BuiltinRequest
 from funker.client.caller_settings import max_body, own_service
 from funker.client.caller_warnings import warn_caller
+from funker.client.early_effects import Effect
 from funker.client.transport import pool
 from funker.protocol.errors import DeadlineExceeded, PayloadTooLarge
 from funker.protocol.key_permissions import JOBS
@@ -67,7 +68,7 @@ class Job:
 
     def status(self) -> dict[str, Any]:
         """Return the job's status: `state` is waiting, running, done, cancelled, dead or lost."""
-        return dict(self._send(jobs_api.status(self.id)))
+        return dict(self._once("status", lambda: self._send(jobs_api.status(self.id))))
 
     def signal(self, name: str, value: Any = None, /) -> bool:
         """Send a signal: the job's `wait_for(name)` returns `value`.
@@ -75,10 +76,14 @@ class Job:
         Only the first signal for each name counts. Later ones return False.
         """
         content_type, body = call_encoding.encode_arguments(value)
-        return bool(self._send(jobs_api.signal(self.id, name, content_type, body))["is_new"])
+        request = jobs_api.signal(self.id, name, content_type, body)
+        return self._once(f"signal {name}", lambda: bool(self._send(request)["is_new"]), body)
 
     def steps(self) -> list[dict[str, Any]]:
         """Return the job's steps: those that have finished, and those that it is waiting for."""
+        return self._once("steps", self._all_steps)
+
+    def _all_steps(self) -> list[dict[str, Any]]:
         with contextlib.suppress(PayloadTooLarge):
             return list(self._send(jobs_api.steps(self.id)))
         steps: list[dict[str, Any]] = []
@@ -88,7 +93,7 @@ class Job:
 
     def cancel(self) -> dict[str, Any]:
         """Cancel the job and its descendants, even if they run. Returns its status afterwards."""
-        return dict(self._send(jobs_api.cancel(self.id)))
+        return dict(self._once("cancel", lambda: self._send(jobs_api.cancel(self.id))))
 
     def result(self, timeout: float | None = None) -> Any:
         """Wait for the job to finish, and return its result.
@@ -96,6 +101,9 @@ class Job:
         Raises the job's `CallError` if the job failed, and `DeadlineExceeded` after `timeout`
         seconds.
         """
+        return decode_job_result(self._once("result", lambda: self._poll(timeout)))
+
+    def _poll(self, timeout: float | None) -> Mapping[str, Any]:
         deadline = None if timeout is None else time.monotonic() + timeout
         max_wait_s = jobs_api.SHORT_POLL_S  # only a short poll may use a ticket
         while True:
@@ -107,19 +115,30 @@ class Job:
             else:
                 reply = self._send(request)
             if self._has_ended(reply, deadline):
-                return decode_job_result(reply)
+                return reply
             max_wait_s = LONG_POLL_S
 
     def __await__(self) -> Generator[Any, None, Any]:
         return self._result().__await__()
 
     async def _result(self) -> Any:
+        reply = await effects.request_async(lambda: self._effect("result"), self._poll_async)
+        return decode_job_result(reply)
+
+    async def _poll_async(self, _key: str) -> Mapping[str, Any]:
         wait_s = jobs_api.SHORT_POLL_S
         while True:
             reply = await send_jobs_request_async(jobs_api.result(self.id, wait_s=wait_s))
             if self._has_ended(reply, None):
-                return decode_job_result(reply)
+                return reply
             wait_s = LONG_POLL_S
+
+    def _once(self, verb: str, send: Callable[[], T], body: bytes = b"") -> T:
+        """Send a request about the job. A workflow's replay gets the same reply."""
+        return effects.request(lambda: self._effect(verb, body), lambda _key: send())
+
+    def _effect(self, verb: str, body: bytes = b"") -> Effect:
+        return Effect(f"{verb} of a job", f"{self.id}\n".encode() + body, is_repeatable=True)
 
     def _has_ended(self, reply: Mapping[str, Any], deadline: float | None) -> bool:
         if reply["state"] in FINAL:

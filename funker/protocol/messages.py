@@ -254,6 +254,8 @@ class Call(Message, kind="CALL"):
     source: str = ""
     #: For a job: how often its handler has failed in earlier calls.
     failed_runs: Count = 0
+    #: For a job: whether it has had an earlier call, which may have left a journal.
+    resumed: bool = False
     #: For a schedule's job: the Unix time that it is scheduled for.
     scheduled_at: Count = 0
     #: How long the call continues, and its outcome is retained, while the caller is disconnected.

@@ -146,16 +146,11 @@ def test_a_step_whose_timeout_exceeds_the_rest_of_the_call_begins_in_a_new_call(
     assert first == fitting != long
 
 
-def test_a_step_that_outlives_its_job_still_records_its_result(platform) -> None:
+def test_a_job_that_returns_waits_for_its_running_step(platform) -> None:
     job = funker.submit("javascript", do="abandons")
     assert job.result(RESULT_TIMEOUT_S) == "declined"
-
-    def charge():
-        (step,) = (step for step in job.steps() if step["name"] == "charge")
-        assert step["state"] in ("abandoned", "done")
-        return step.get("value")
-
-    until(lambda: charge() == "pay_1", "the late result")
+    (charge,) = (step for step in job.steps() if step["name"] == "charge")
+    assert charge["value"] == "pay_1"
 
 
 def test_jobs_are_cancelled_with_their_descendants_and_in_bulk(platform) -> None:

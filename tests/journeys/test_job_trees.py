@@ -106,9 +106,14 @@ def test_a_retry_anywhere_in_a_tree_repeats_the_failures_that_nobody_has_handled
 
 
 @pytest.mark.smoke
-def test_a_child_that_was_undone_runs_again_only_if_a_person_insists(platform, tmp_path):
+@pytest.mark.parametrize("is_parent_removed", [False, True])
+def test_a_child_that_was_undone_runs_again_only_if_a_person_insists(
+    platform, tmp_path, is_parent_removed
+):
     trip = Trip(tmp_path, "undoes")
     assert trip.end() == "cancelled"
+    if is_parent_removed:  # as after a week
+        platform.funker.ok("jobs", "rm", trip.job.id)
     in_bulk = platform.funker.ok("jobs", "retry", "--function", "hotel")
     assert "Skipped children whose parent has handled their failure" in in_bulk.stderr
     named = platform.funker("jobs", "retry", trip.hotel)

@@ -36,6 +36,7 @@ export function JobPage({ id }) {
         ? html`<${TextSection} title="Error" text=${traceback.includes(message) ? traceback.trim() : `${message}\n\n${traceback}`.trim()} bad />`
         : html`<${TextSection} title="Result" text=${displayText(job)} none=${job.state === "done" ? "The result is empty or binary." : "No result yet."} />`}
     </div>
+    ${job.failure && displayText(job) && html`<${TextSection} title="Response" text=${displayText(job)} />`}
     ${job.calls.length > 0 && html`
       <section>
         <h2>Attempts</h2>

@@ -75,6 +75,8 @@ jobs = sa.Table(
     sa.Column("is_in_canary", sa.Boolean, nullable=False, server_default=sa.false()),
     # Whether `funker jobs run` has submitted the job.
     sa.Column("is_manual_run", sa.Boolean, nullable=False, server_default=sa.false()),
+    # Whether the job's parent had handled its failure, and has since been removed.
+    sa.Column("is_handled", sa.Boolean, nullable=False, server_default=sa.false()),
     # See `funker.jobs.queue.joint_jobs`. Only earlier releases leave this column at its default.
     sa.Column("is_joint", sa.Boolean, nullable=False, server_default=sa.true()),
 )

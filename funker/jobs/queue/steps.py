@@ -296,6 +296,7 @@ def after_call(
             has_advanced=any(
                 step.attempt == job.attempt and step.state in FINAL_STEP_STATES
                 for step in job_steps
+                if not step.may_rerun  # such as an effect that fails in each attempt
             ),
             open_step=next((step.name for step in unsafe or running), ""),
         )
@@ -351,6 +352,8 @@ def _needs_result(job: Job, step: Step) -> Transition:
         f"`funker jobs record {job.id} {step.name!r} VALUE`. Then run `funker jobs retry`, which "
         "would otherwise run the step again."
     )
+    if where := step.option("effect", ""):
+        message = f"{where}: {message}"
     error = {"code": FunctionError.code, "message": message}
     if not _SIZE_REFUSAL.search(step.unstored_reason):
         return Transition(State.LOST, failures=job.failures + 1, error=error)

@@ -14,6 +14,7 @@ import secrets
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
 from enum import StrEnum
+from itertools import batched
 from typing import Any, NamedTuple
 
 import sqlalchemy as sa
@@ -25,6 +26,7 @@ from funker.jobs.db.schema import (
     ANY_DUE_TIME,
     ANY_END_TIME,
     AWAITS_SIGNAL,
+    HAS_CHILD,
     HAS_CONCURRENCY_KEY,
     HAS_IDEMPOTENCY_KEY,
     IS_DEAD,
@@ -175,6 +177,7 @@ class Job(NamedTuple):
     awaits_predecessor: bool = False
     is_due: bool = False
     is_joint: bool = False
+    is_handled: bool = False
 
     @property
     def scheduled_at(self) -> int:
@@ -549,7 +552,7 @@ class Store(Database):
         values = {
             "state": State.WAITING, "due_at": sa.case((is_delayed, _c.due_at), else_=now),
             "is_due": ~(HAS_CONCURRENCY_KEY | is_delayed),
-            "attempt": _c.attempt + 1, "answer_http": "",
+            "attempt": _c.attempt + 1, "answer_http": "", "is_handled": False,
             "failures": 0, "answer": None, "error": "", "ended_at": None, "expires_at": None,
             "is_paused": False, "awaits": "", "is_superseded": False, "awaits_predecessor": False,
             "patch_checks": sa.case((has_unasked_patch, "{}"), else_=_c.patch_checks),
@@ -566,7 +569,12 @@ class Store(Database):
     def remove(self, ids: Sequence[str]) -> int:
         """Remove finished jobs, and return how many."""
         ended = (_c.id.in_(ids), _c.state.in_(FINAL))
+        # A failed child is kept longer than its parent, and `tree_retry` must still skip it.
+        is_given_up = (steps.c.state == State.DEAD) | _of_jobs(*ended, _c.state == State.CANCELLED)
+        handled = sa.select(steps.c.child).where(_of_jobs(*ended), HAS_CHILD, is_given_up)
         with self.transaction() as connection:
+            for batch in batched(connection.scalars(handled).all(), REMOVE_BATCH_SIZE):  # noqa: B911
+                connection.execute(jobs.update().where(_c.id.in_(batch)).values(is_handled=True))
             connection.execute(steps.delete().where(_of_jobs(*ended)))
             return connection.execute(jobs.delete().where(*ended)).rowcount
 

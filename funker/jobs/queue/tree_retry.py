@@ -100,12 +100,16 @@ class TreeRetry:
                     step_rows.put(store, step, step._replace(may_rerun=True))
                     store.wake_paused(parent.id, now)
                 break
-            elif self._is_forced and job.id in self._named:
-                return job
             else:
-                self.outcomes[job.id] = "handled"
-                return None
-        return root
+                return self._if_forced(job)
+        return self._if_forced(job) if root.is_handled else root
+
+    def _if_forced(self, job: Job) -> Job | None:
+        """Return a job whose failure is handled, if it must run again all the same."""
+        if self._is_forced and job.id in self._named:
+            return job
+        self.outcomes[job.id] = "handled"
+        return None
 
     def _is_handled(self, store: Store, parent: Job, step: Step) -> bool:
         if parent.state == State.CANCELLED:

@@ -272,6 +272,7 @@ class Replica:
                         exception_type=exception_type,
                         traceback=traceback,
                         process=process,
+                        retry_safe=code == "init_failed",
                         permanent=permanent,
                         invalid_arguments=event.invalid_arguments,
                         http=event.http,

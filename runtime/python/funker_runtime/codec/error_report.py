@@ -15,6 +15,7 @@ from funker_runtime.codec.errors import (
     ForeignError,
     InvalidArguments,
     InvalidResult,
+    NotStarted,
     TooLarge,
     has_invalid_arguments,
     is_permanent,
@@ -63,7 +64,7 @@ def _describe(error: BaseException) -> dict[str, Any]:
         text = "(its text raised an exception in turn)"
     if type(error).__module__.partition(".")[0] == "funker_runtime":
         report = {"message": text, "exception_type": name, "traceback": ""}
-        if isinstance(error, TooLarge | BadBody | InvalidArguments):
+        if isinstance(error, TooLarge | BadBody | InvalidArguments | NotStarted):
             return {**report, "code": error.code}
         if isinstance(error, CallError):  # a failed step
             return {**report, "traceback": error.traceback, "permanent": True}

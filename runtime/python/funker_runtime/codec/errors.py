@@ -44,6 +44,12 @@ class TooLarge(Exception):
     code = "payload_too_large"
 
 
+class NotStarted(Exception):
+    """Raised if the kernel refuses to run a function's program."""
+
+    code = "init_failed"
+
+
 class BadBody(ValueError):
     """Raised if the body of an HTTP request doesn't match its content type."""
 

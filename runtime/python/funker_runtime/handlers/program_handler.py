@@ -47,7 +47,7 @@ from funker.protocol.messages import BYTES, JSON
 from funker.util import linux_calls
 from funker_runtime import linux
 from funker_runtime.codec import cgi
-from funker_runtime.codec.errors import permanent
+from funker_runtime.codec.errors import NotStarted, permanent
 from funker_runtime.codec.results import EncodedResult, guess_stream_type, guess_type
 from funker_runtime.handlers.command import absolute_if_path, executable
 from funker_runtime.handlers.loader import HandlerError
@@ -61,7 +61,7 @@ if TYPE_CHECKING:
 #: If this variable is 1, the program's output is also streamed to HTTP clients.
 STREAM_VARIABLE = "FUNKER_STREAM"
 #: Fields of a call that aren't exported as FUNKER_CALL_* variables.
-_INTERNAL_FIELDS = ("http", "outlet", "source", "stream", "upload")
+_INTERNAL_FIELDS = ("http", "is_first_run", "outlet", "source", "stream", "upload")
 #: Maximum bytes per read.
 READ_SIZE = 65536
 #: How much of the end of a failed program's stdout is reported with its error.
@@ -70,10 +70,6 @@ REPORTED_STDOUT_BYTES = 8192
 
 class ExitStatus(Exception):
     """Raised for an exit status other than 0."""
-
-
-class NotStarted(Exception):
-    """Raised if the kernel refuses to run the program."""
 
 
 class Running(NamedTuple):

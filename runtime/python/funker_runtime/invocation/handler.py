@@ -136,6 +136,8 @@ def invoke(handler: Handler, call: Mapping[str, Any], body: bytes) -> EncodedRes
             result = handler.handle(call, body)
         else:
             result = to_result(_call_function(handler, call, body), call)
+        if job and job.run:
+            job.run.finish()
     except BaseException as error:
         _mark_rejected_arguments(error, handler)
         if job and job.run and isinstance(error, Exception):
@@ -271,7 +273,11 @@ async def to_result_async(returned: Any, call: Mapping[str, Any]) -> EncodedResu
     call_context.current_job.set(job)  # the loop of a startup hook has an older context
     job.task = asyncio.current_task()
     try:
-        return await _encode_async(returned, call)
+        result = await _encode_async(returned, call)
+        await asyncio.sleep(0)  # a task that the handler has just created may begin a step
+        if job.run:
+            await job.run.finish_async()
+        return result
     except Exception:
         if job.run:
             await asyncio.to_thread(job.run.drain)

@@ -103,6 +103,7 @@ def call_header(call: Call) -> dict[str, Any]:
     if ":" in call.source:
         header["job"] = call.source.partition(":")[2]
         header["job_attempt"] = call.failed_runs + call.attempt
+        header["is_first_run"] = call.attempt == 1 and not call.resumed
         header["scheduled_at"] = call.scheduled_at
     elif call.source == "mcp":
         header["is_tool"] = True

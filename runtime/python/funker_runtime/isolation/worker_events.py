@@ -27,7 +27,7 @@ OUTPUT_TIMEOUT_S = 0.2
 WARM_UP_ROUNDS = 3
 
 #: The error codes that a worker may report instead of `function_error`.
-WORKER_ERROR_CODES = ("payload_too_large", "bad_request")
+WORKER_ERROR_CODES = ("payload_too_large", "bad_request", "init_failed")
 #: Upper bound on plausible usage values: over ten years in microseconds, or a petabyte.
 _MAX_USAGE_VALUE = 10**15
 

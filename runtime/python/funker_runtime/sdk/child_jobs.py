@@ -130,8 +130,7 @@ def _start_flow(
     submission = _submission(function)
 
     def submit() -> str:
-        key = submission.options.get("idempotency_key") or steps.idempotency_key()
-        return _with_key(submission, key).submit(value, **kwargs).id
+        return submission._with_key(steps.idempotency_key()).submit(value, **kwargs).id
 
     try:
         digest = _digest([kwargs if value is NOTHING else value], 1)
@@ -192,7 +191,7 @@ def _submit_batch(submission: Submission, values: list[Any], digest: str) -> dic
     groups: list[list[Any]] = [[]]
     size = 0
     for number, value in enumerate(values):
-        request = _with_key(submission, f"{steps.idempotency_key()}:{number}")._request(value, {})
+        request = submission._with_key(f"{steps.idempotency_key()}:{number}")._request(value, {})
         request_size = len(request["body"]) + OPTIONS_BYTES
         if groups[-1] and size + request_size > max_body():
             groups.append([])
@@ -206,10 +205,6 @@ def _submit_batch(submission: Submission, values: list[Any], digest: str) -> dic
 def _submission(function: str | Function | Submission) -> Submission:
     target = functions.function(function) if isinstance(function, str) else function
     return target if isinstance(target, Submission) else target.later()
-
-
-def _with_key(submission: Submission, key: str) -> Submission:
-    return submission._replace(options={**submission.options, "idempotency_key": key})
 
 
 def _submit_policy(name: str) -> steps.Step:

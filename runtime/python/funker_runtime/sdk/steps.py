@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, ParamSpec, TypeVar, cast
 from weakref import WeakKeyDictionary
 
 from funker.client import call_context, failed_responses, jobs_api
+from funker.client.call_context import current_step
 from funker.client.jobs import decode_content
 from funker.protocol.errors import (
     CallerError,
@@ -49,8 +50,6 @@ T = TypeVar("T")
 #: Minimum interval between progress updates.
 PROGRESS_INTERVAL_S = 0.2
 
-#: The name of the step that is running in this context.
-_current_step: ContextVar[str] = ContextVar("funker_step", default="")
 #: The run token and name of the previous step in this context, used to name unnamed sleeps.
 _previous_step: ContextVar[tuple[str, str]] = ContextVar("funker_step_before", default=("", ""))
 #: Has an item for each step that is running in this process.
@@ -183,7 +182,7 @@ def idempotency_key() -> str:
     Raises `FunkerError` in a thread that may belong to a step, but hasn't got that step's context.
     """
     has_context = (
-        _current_step.get()
+        current_step.get()
         or call_context.current_job.get()
         or call_context.current_call.get()
         or threading.current_thread() is threading.main_thread()
@@ -195,7 +194,7 @@ def idempotency_key() -> str:
             "key on, or start the thread with `contextvars.copy_context().run`"
         )
         raise permanent(FunkerError(message))
-    return f"{job_id() or call_context.parent() or os.urandom(16).hex()}:{_current_step.get()}"
+    return f"{job_id() or call_context.parent() or os.urandom(16).hex()}:{current_step.get()}"
 
 
 def progress(fraction: float, text: str = "") -> None:
@@ -226,7 +225,7 @@ def step_flow(name: str | Step, call: Call, starts: dict[str, str] | None = None
     run = current_run()
     if run:
         yield from flows.refuse_if_closed(run)
-    if _current_step.get():
+    if current_step.get():
         return (yield call)
     if run is None:
         outcome = yield from _outcome(policy, call)
@@ -294,8 +293,10 @@ def _failure(error: Exception, policy: Step) -> dict[str, Any]:
 
 def _outcome(policy: Step, call: Call) -> Flow:
     """Run a step's function, and return the fields of its result or its failure."""
-    token = _current_step.set(policy.name)
+    token = current_step.set(policy.name)
     _running_steps.append(policy.name)
+    own_steps = call.run.own_steps if call.run and call_context.current_job.get() else set()
+    own_steps.add(policy.name)
     try:
         returned = yield call
     except flows.StepTimedOut:
@@ -307,7 +308,8 @@ def _outcome(policy: Step, call: Call) -> Flow:
         return {"failure": _failure(error, policy)}
     finally:
         _running_steps.remove(policy.name)
-        _current_step.reset(token)
+        own_steps.discard(policy.name)
+        current_step.reset(token)
     if isinstance(returned, CoroutineType):  # its code hasn't run
         returned.close()
         misuse = TypeError("the step is a coroutine. Use `await funker.aio.step(…)`")
@@ -323,7 +325,7 @@ def _outcome(policy: Step, call: Call) -> Flow:
 
 def workflow_flow(action: str) -> Flow:
     """Return the current run, for an action that only a job's handler can take."""
-    if _current_step.get() or not (run := current_run()):
+    if current_step.get() or not (run := current_run()):
         hint = "Submit a job with `funker.submit`. In a test, use `funker.testing.job`."
         raise FunkerError(f"only a job can {action}, and not within a step. {hint}")
     yield from flows.refuse_if_closed(run)

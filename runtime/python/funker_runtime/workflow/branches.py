@@ -62,6 +62,9 @@ class Branches:
             self._loops[thread_id] = loop, self._is_own if self._is_own(copy_context()) else _always
             self._threads.add(thread_id)
 
+    def has_thread(self, thread_id: int) -> bool:
+        return thread_id in self._threads
+
     def add_thread(self, thread_id: int) -> None:
         self._threads.add(thread_id)
         self._busy_threads.discard(thread_id)

@@ -10,13 +10,16 @@ import itertools
 import math
 import re
 from collections import OrderedDict
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
 from funker.protocol.errors import FunkerError
 
 #: A step in the journal, as in `jobs_api.JournalEntry`.
 Entry = Mapping[str, Any]
+
+#: Separates the action from the digest in the name of an effect. See `effect_steps`.
+DIGEST_MARK = " #"
 
 _is_generated_name = re.compile(r"sleep( after .*| \(\d+\))?").fullmatch
 
@@ -60,6 +63,8 @@ class Operation:
         self.starts = starts
         #: The other fields of the request that begins the operation.
         self.fields = fields
+        #: Sends an effect once it has begun. A step's function is called by its branch instead.
+        self.launch: Callable[[], object] | None = None
         #: None until the job service knows the operation.
         self.entry: Entry | None = None
         #: The highest sequence number that existed when the handler reached the operation.
@@ -73,6 +78,11 @@ class Operation:
         self.is_skipped = False
         self.is_delivered = False
         self.is_cancelled = False
+
+    @property
+    def is_effect(self) -> bool:
+        """Whether it is one of Funker's own effects, outside of a step."""
+        return "effect" in self.fields
 
 
 #: An operation with its `_outcome_order`, and its place in the order of arrival.
@@ -105,6 +115,8 @@ class Replay:
         #: The names of the steps that have started a child, by the digest of its input.
         self._starts_by_digest: dict[str, str] = {}
         self._early_signals: set[str] = set()
+        #: The recorded effects whose outcomes have gone to effects with another input.
+        self._reused_effects: set[str] = set()
         #: The recorded outcomes that remain to be replayed, by sequence number.
         self._expected: dict[str, Entry] = {}
         #: The recorded operations that the handler hasn't reached, in the order they began.
@@ -148,7 +160,13 @@ class Replay:
 
     def reach(self, operation: Operation) -> None:
         self.reached[operation.name] = operation
+        if operation.name in self._reused_effects:
+            self.mismatch = self.mismatch or self._changed_effects(operation)
         self._attach(operation)
+
+    def continue_after(self, sequence: int) -> None:
+        """Begin a new journal after outcomes that the handler has seen without one."""
+        self._last_sequence = self._passed = sequence
 
     def has_recorded(self, name: str) -> bool:
         return name in self._entries and not _begins_anew(self._entries[name])
@@ -341,6 +359,8 @@ class Replay:
         new_operations = self._new_operations()
         if self._keep_failure(blocker) or any(map(self._reuse_sleep, new_operations)):
             return
+        if blocker.get("effect") and self._reuse_effect(blocker):
+            return
         for operation in new_operations:
             if operation.name in self._early_signals:
                 operation.is_skipped = True
@@ -368,7 +388,8 @@ class Replay:
 
     def _reuse_sleep(self, operation: Operation) -> bool:
         """Match an unnamed sleep with its entry, if a deploy has changed the step before it."""
-        for name, entry in self._missing.items() if operation.is_unnamed else ():
+        is_sleep = operation.kind == "sleep"
+        for name, entry in self._missing.items() if operation.is_unnamed and is_sleep else ():
             is_passed = 0 < entry["sequence"] <= operation.passed
             if entry["kind"] == "sleep" and _is_generated_name(name) and not is_passed:
                 self._close(operation)
@@ -378,6 +399,41 @@ class Replay:
             if _has_effect(entry) and entry["begun_after"] >= operation.passed:
                 break
         return False
+
+    def _reuse_effect(self, missing: Entry) -> bool:
+        """Match a missing effect with the same action at its place, whose input has changed.
+
+        The input may hold a timestamp. Raises `ReplayDiverged` unless the match is certain.
+        """
+        action = missing["name"].rpartition(DIGEST_MARK)[0]
+        similar = [
+            operation
+            for operation in self.open.values()
+            if operation.is_effect and operation.name.rpartition(DIGEST_MARK)[0] == action
+        ]
+        if not similar:
+            return False
+        new = [operation for operation in similar if operation.entry is None]
+        if len(new) != 1:
+            raise self._changed_effects(similar[0])
+        self._close(new[0])
+        new[0].name = missing["name"]
+        self._attach(new[0])
+        self._reused_effects.add(missing["name"])
+        self.changed_input = self.changed_input or ReplayUnverified(
+            f"`{action}` at {new[0].fields['effect']} has another input now, and would "
+            "get the result for the old one. If the input holds changing data, read that in a step"
+        )
+        return True
+
+    def _changed_effects(self, operation: Operation) -> ReplayDiverged:
+        action = operation.name.rpartition(DIGEST_MARK)[0]
+        return ReplayDiverged(
+            f"`{action}` at {operation.fields['effect']} doesn't have the inputs that "
+            "the job has recorded, or not in their order. Read the time, random numbers and other "
+            "changing data in steps, or deploy the earlier code. Then run "
+            f"`funker jobs retry {self._job_id}`"
+        )
 
     def _check_new(self, operation: Operation) -> None:
         """Refuse a new operation that may be a recorded one under another name."""

@@ -6,6 +6,7 @@ import json
 
 from tests.faults import symptoms
 from tests.journeys.day.user import User
+from tests.journeys.day.users.jobs import NOTE
 
 
 class Approver(User):
@@ -101,6 +102,50 @@ import funker
 
 def handle(trip):
     return funker.Job(trip).signal("paid", True)
+"""
+
+
+class EventPlanner(User):
+    """Has a workflow call, map, submit and publish outside of steps, around several replays."""
+
+    interval_s = 40.0
+    callers = 2
+
+    def set_up(self) -> None:
+        isolation = ("--isolation", "process")
+        self.deploy("guest", NOTE, *isolation, "--subscribe", "party.planned")
+        self.deploy("party", PARTY, *isolation)
+
+    def step(self) -> None:
+        with self.operation(runs=0) as operation:
+            key = operation.key
+            job = self.run("submit", "party", f"key={key}", "--idempotency-key", key)
+            replies = json.loads(self.run("jobs", "result", job))
+            assert replies == _guests(key, ("call", "ada", "bob", "submit")), replies
+        for guest in _guests(key, ("call", "ada", "bob", "submit", "publish")):
+            self.expect(guest, optional=self.has_failed(operation))
+
+
+def _guests(key: str, ways: tuple[str, ...]) -> list[str]:
+    return sorted(f"{key}.{when}.{way}" for when in ("early", "late") for way in ways)
+
+
+PARTY = """
+import funker
+
+def invite(key):
+    called = funker.call("guest", key=f"{key}.call")
+    mapped = funker.function("guest").map({"key": f"{key}.{name}"} for name in {"ada", "bob"})
+    job = funker.submit("guest", key=f"{key}.submit")
+    funker.publish("party.planned", {"key": f"{key}.publish"})
+    return [called, *mapped, job.result()]
+
+def handle(key):
+    replies = invite(f"{key}.early")
+    funker.sleep(0.5)
+    replies += invite(f"{key}.late")
+    funker.sleep(0.5)
+    return sorted(replies)
 """
 
 

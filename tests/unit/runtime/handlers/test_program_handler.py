@@ -8,7 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from funker_runtime.handlers.program_handler import NotStarted, Program
+from funker_runtime.codec import error_report
+from funker_runtime.codec.errors import NotStarted
+from funker_runtime.handlers.program_handler import Program
 from funker_runtime.settings import Settings
 from tests.waiting import WAIT_TIMEOUT_S
 
@@ -21,8 +23,9 @@ def test_a_program_that_can_t_start_leaves_no_body_open(tmp_path: Path) -> None:
     script.unlink()
     ours, theirs = socket.socketpair()
     with ours:
-        with pytest.raises(NotStarted):
+        with pytest.raises(NotStarted) as raised:
             program.handle({"content_type": "text/plain", "source": theirs.detach()}, b"")
+        assert error_report.describe(raised.value)["code"] == "init_failed"
         ours.settimeout(WAIT_TIMEOUT_S)
         assert ours.recv(1) == b"", "the other end is closed"
 

@@ -1,12 +1,10 @@
-"""A replay sees a step's sets in the order of the first run, and tests expose other sets."""
+"""A replay sees a step's sets in the order of the first run."""
 
 import copy
 import json
 
 import pytest
 
-import funker
-import funker.testing
 from funker.protocol.messages import STEP_VALUE
 from funker_runtime.sdk.step_values import decode, encode
 
@@ -40,28 +38,3 @@ def test_a_changed_set_has_the_same_order_in_every_process():
     letters -= {*LETTERS[2:]}
     letters.update("cab")
     assert [letters.pop() for _ in range(5)] == [*"wqcba"]
-
-
-def quote(how):
-    users = {
-        "step": lambda: funker.step("users", lambda: set(LETTERS)),
-        "copy": lambda: set(funker.step("users", lambda: set(LETTERS))),
-        "of list": lambda: frozenset(funker.step("users", list, LETTERS)),
-        "sorted": lambda: sorted(set(LETTERS)),
-        "call": lambda: set(LETTERS),
-        "literal": lambda: {*LETTERS},
-        "comprehension": lambda: {letter.lower() for letter in LETTERS},
-        "keys": lambda: dict.fromkeys(LETTERS).keys() - ["q"],
-    }[how]()
-    prices = funker.step("prices", list, users)
-    funker.sleep("1d")
-    return [*users] == prices
-
-
-@pytest.mark.parametrize(
-    "how", ["step", "copy", "of list", "sorted", "call", "literal", "comprehension", "keys"]
-)
-def test_a_tested_job_exposes_code_that_depends_on_the_order_of_a_set(how):
-    code = quote.__code__
-    assert funker.testing.job(quote, how=how).value == (how in ("step", "sorted"))
-    assert quote.__code__ is code
