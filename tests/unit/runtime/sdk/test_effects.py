@@ -20,7 +20,8 @@ from funker.client import early_effects
 
 
 async def call_with_a_client():
-    return await funker.aio.Client().call("roll", die=1)
+    async with funker.aio.Client() as client:
+        return await client.call("roll", die=1)
 
 
 WAYS = {
