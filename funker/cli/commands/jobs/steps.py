@@ -119,7 +119,7 @@ def record(
     yes: options.Yes = False,
     router: options.Router = None,
 ) -> None:
-    """Record the result of a step, so that a retry doesn't run it.
+    """Record a step's result, so that a retry skips it.
 
     Use it for a step of a lost job that has had its effect. The command asks before it records a
     result for a step that hasn't begun, which the job then skips.
