@@ -8,6 +8,7 @@ closed: no tag makes its reader import or call anything else.
 from __future__ import annotations
 
 import binascii
+import contextlib
 import datetime
 import re
 import sys
@@ -15,12 +16,36 @@ from typing import Any
 
 _DATA_URL = re.compile(r"data:[^,]*;base64,")
 _DURATION = re.compile(
-    r"(-?)P(?=.)(?:(\d+)D)?(?:T(?:(\d+)H)?(?:(\d+)M)?(?:(\d+)(?:\.(\d{1,6}))?S)?)?"
+    r"(-?)P(?=.)(?:(\d+)Y)?(?:(\d+)D)?(?:T(?:(\d+)H)?(?:(\d+)M)?(?:(\d+)(?:\.(\d{1,6}))?S)?)?"
 )
+
+
+class Spelled:
+    """A value of these types, with the text that another serializer has chosen for it."""
+
+    def __init__(self, tag: str, text: str) -> None:
+        self.tag = tag
+        self.text = text
+
+    def __repr__(self) -> str:
+        return self.text  # orders the items of a set
+
+
+def spelled(value: Any, text: str) -> Spelled | None:
+    """Return the value with this text, or None if the text doesn't restore it."""
+    if (tagged := to_text(value)) is None:
+        return None
+    tag = "utf8" if isinstance(value, bytes) else tagged[0]
+    with contextlib.suppress(ValueError):
+        if from_text(tag, text) == value:
+            return Spelled(tag, text)
+    return None
 
 
 def to_text(value: Any) -> tuple[str, str] | None:
     """Return the tag and the text of a value, or None if it has none of these types."""
+    if isinstance(value, Spelled):
+        return value.tag, value.text
     if isinstance(value, bytes | bytearray):
         # An uploaded file has the content type that its sender gave it.
         media_type = getattr(value, "content_type", "application/octet-stream").partition(";")[0]
@@ -46,13 +71,16 @@ def from_text(tag: str, text: str) -> Any:
         case ["bytes" | "bytearray"] if prefix := _DATA_URL.match(text):
             data = binascii.a2b_base64(text[prefix.end() :], strict_mode=True)
             return data if tag == "bytes" else bytearray(data)
+        case ["utf8"]:
+            return text.encode()
         case ["date" | "datetime" | "time"]:
             return getattr(datetime, tag).fromisoformat(text)
         case ["datetime" | "time" as kind, fold, zone, offset_name]:
             return _in_zone(from_text(kind, text).replace(fold=int(fold)), zone, offset_name)
         case ["timedelta"] if parts := _DURATION.fullmatch(text):
             sign, *numbers, fraction = parts.groups("0")
-            days, hours, minutes, seconds = map(int, numbers)
+            years, days, hours, minutes, seconds = map(int, numbers)
+            days += 365 * years  # as pydantic counts them
             seconds += 3600 * hours + 60 * minutes
             duration = datetime.timedelta(days, seconds, int(fraction.ljust(6, "0")))
             return -duration if sign else duration

@@ -14,10 +14,12 @@ import funker
 import funker.testing
 from funker.mcp.tool_calls import tool_result
 from funker.mcp.tool_output import tool_output
-from funker.protocol.messages import JSON, TEXT, Result
+from funker.protocol.messages import JSON, Result
 from funker.spec.signature import Signature
+from funker_runtime.invocation.handler import invoke
 from funker_runtime.sdk.validation.result_type import ResultType
 from funker_runtime.sdk.validation.typed_parameters import TypedParameters
+from funker_runtime.sdk.wrapping import prepare_handler
 
 TOOLS = Path(__file__).parent / "typed_tools"
 PINNED = Path(__file__).parent / "mcp_clients" / "fastmcp.txt"
@@ -89,13 +91,14 @@ def test_the_schemas_have_the_same_parameters(fastmcp, cases):
 
 def structured_result_of(handler, arguments, output):
     """Return the structured content that `/mcp` makes of a result, or None for an error."""
-    with funker.testing.functions(tool=funker.typed(handler)):
-        try:
-            value = funker.function("tool")(arguments)
-        except funker.BadRequest:
-            return None
-    content_type, body = (TEXT, value) if output.is_text else (JSON, json.dumps(value))
-    result = Result(id="1", content_type=content_type, body=body.encode())
+    call = {"content_type": JSON}
+    try:
+        head, body = invoke(
+            prepare_handler(funker.typed(handler)), call, json.dumps(arguments).encode()
+        )
+    except funker.BadRequest:
+        return None
+    result = Result(id="1", content_type=head["content_type"], body=body)
     return tool_result(result, output=output)["structuredContent"]
 
 

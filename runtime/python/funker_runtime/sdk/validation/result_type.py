@@ -17,6 +17,7 @@ from pydantic_core import to_jsonable_python
 
 from funker.protocol.response import Response
 from funker.util import json_values, standard_types
+from funker.util.typed_json import Unsupported
 from funker_runtime.codec.annotations import is_file, is_text, raw_annotations
 from funker_runtime.codec.errors import InvalidResult, UnsupportedSignature
 from funker_runtime.codec.parameters import unwrapped
@@ -128,7 +129,7 @@ class _Type:
             names = {*_texts_in(self._adapter.core_schema)}
             problems = describe_errors(_without_values(each, names) for each in error.errors())
             raise InvalidResult(f"invalid result: {problems}") from None
-        except ValueError as error:
+        except (ValueError, Unsupported) as error:
             raise InvalidResult(f"invalid result: {error}") from None
         if self.kind != "json" and isinstance(value, (str, *BYTES_LIKE)):
             return value
@@ -160,10 +161,13 @@ def _with_standard_types(fields: Any, value: Any) -> Any:
         items = [*map(_with_standard_types, fields, value)]
         if isinstance(value, list | tuple):
             return tuple(items) if isinstance(value, tuple) else items
-        return value if items == [*value] else items
-    is_standard = type(fields) is str and type(value) is not str and standard_types.to_text(value)
-    # A serializer of the handler's own may have masked the value.
-    return value if is_standard and fields == to_jsonable_python(value) else fields
+        try:
+            return frozenset(items) if isinstance(value, frozenset) else set(items)
+        except TypeError:  # models have become dicts
+            return items
+    # A text that doesn't restore the value stays, because a serializer may have masked it.
+    is_text = type(fields) is str and not isinstance(value, str)
+    return (is_text and standard_types.spelled(value, fields)) or fields
 
 
 def _restored_key(name: str, key: Any) -> Any:

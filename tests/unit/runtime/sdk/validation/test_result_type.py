@@ -147,6 +147,7 @@ def test_the_result_has_only_the_declared_fields(annotation, value, expected):
         (dict[int, Member], {17: STORED}, {17: ADA}),
         (dict[str, set[bytes]], {"a": {b"\xff"}}, {"a": {b"\xff"}}),
         (list[bytes], [b"text"], [b"text"]),
+        (set[datetime.timedelta], ["P400DT1H"], {datetime.timedelta(400, 3600)}),
         (list[Annotated[Decimal, PlainSerializer(lambda _: "***")]], [Decimal(1)], ["***"]),
         (Annotated[list[Decimal], PlainSerializer(lambda _: "***")], [Decimal(1)], "***"),
     ],
@@ -156,6 +157,12 @@ def test_a_result_keeps_its_standard_types_unless_a_serializer_masks_them(
 ):
     with funker.testing.functions(f=funker.typed(returning(annotation, value))):
         assert repr(funker.call("f")) == repr(expected)
+
+
+def test_other_callers_get_the_text_of_pydantic_for_standard_types():
+    annotation = tuple[datetime.datetime, datetime.timedelta, bytes]
+    _, body = run(funker.typed(returning(annotation, ["2030-01-02T03:04Z", 3600, b"text"])))
+    assert json.loads(body) == ["2030-01-02T03:04:00Z", "PT1H", "text"]
 
 
 @pytest.mark.parametrize("annotation", [sqlite3.Connection, "Missing", np.ndarray])
