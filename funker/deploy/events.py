@@ -85,7 +85,7 @@ def to_json(event: Event) -> dict[str, Any]:
 def from_json(fields: Mapping[str, Any]) -> Event:
     match fields["event"]:
         case "Failed":
-            error = FunkerError("")
+            error = FunkerError(fields["error"]["message"])
             vars(error).update(fields["error"])
             return Failed(error, fields["function"])
         case "Previewed":

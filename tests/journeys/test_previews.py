@@ -14,12 +14,18 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from funker.deploy.remote import KeyDeployer
 from ruamel.yaml import YAML
 
+from funker.admin import fleet_api
+from funker.cli.deploying.by_key import KeyTarget
+from funker.cli.fleet_client import FleetClient
+from funker.client.builtin_request import BuiltinRequest
+from funker.deploy import events
+from funker.deploy.request import DeployRequest
 from funker.project.reader import DesiredFunction
+from funker.project.scope import ProjectScope
 from funker.protocol.errors import FunkerError
-from funker.protocol.key_permissions import PREVIEW
+from funker.protocol.key_permissions import DEPLOY, PREVIEW
 from funker.spec import FunctionConfig
 from funker.spec.environments import EnvironmentLabel
 from tests.backend_cases import on_both_backends
@@ -266,11 +272,30 @@ def of_branch(branch):
     return {"project": f"shop/preview/{branch}", "own": own}
 
 
-def test_a_preview_key_cannot_change_anything_outside_its_previews(shop: Shop):
-    environ = shop.platform.environ
-    ci = KeyDeployer(str(shop.key), open_builder=lambda: None, environ=environ)
+def send_deploy(ci, function):
+    config = function.config.model_dump(mode="json", exclude_defaults=True)
+    ci.send(BuiltinRequest(PREVIEW, "deploy", config=config, project=function.project, wait=True))
+
+
+def send_apply(ci, function):
+    def raise_failure(event):
+        if isinstance(event, events.Failed):
+            raise event.error
+
+    nothing = dict.fromkeys(("shared", "keys", "external_volumes"), ())
+    project = ProjectScope(
+        path="", name="", label=function.project, suffix="", owners={}, **nothing
+    )
+    target = KeyTarget(ci, pytest.fail)
+    target.read([function.name], function.project)
+    target.apply(DeployRequest(functions=[function], project=project), raise_failure)
+
+
+@pytest.mark.parametrize("send", [send_deploy, send_apply])
+def test_a_preview_key_cannot_change_anything_outside_its_previews(shop: Shop, send):
+    ci = FleetClient(str(shop.key), shop.platform.environ)
     refused = [
-        (forged("web", "shop", labels={}), "may not call funker.fleet:deploy"),
+        (forged("web", "shop", labels={}), "isn't for previews of|only deploys previews"),
         (forged("web", own={"suffix": ""}), "web isn't a valid name in preview/9"),
         (forged("web-staging", **of_branch("staging")), "the place of web-staging of shop/staging"),
         (forged("send-mail", **of_branch("mail")), "the place of send-mail"),
@@ -293,10 +318,12 @@ def test_a_preview_key_cannot_change_anything_outside_its_previews(shop: Shop):
     with closing(ci):
         for wanted, why in refused:
             with pytest.raises(FunkerError, match=why):
-                ci.apply(ci.plan(wanted))
+                send(ci, wanted)
+        with pytest.raises(FunkerError, match=r"may not call funker\.fleet:deploy"):
+            ci.send(fleet_api.begin("1", ["web"], scope=DEPLOY))
         for full_name in ("shop", "shop/staging", "bank/preview/1"):
             with pytest.raises(FunkerError):
-                ci.remove_preview(full_name)
+                ci.send(fleet_api.remove_preview(full_name))
     assert shop.names() == before
 
 

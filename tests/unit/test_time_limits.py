@@ -16,10 +16,11 @@ from funker.backends.swarm.control_plane import component_update
 from funker.backends.swarm.control_plane.up import apply as apply_up
 from funker.backends.swarm.relay import client, process
 from funker.backends.swarm.services import service_reader, tasks
+from funker.cli import fleet_client
 from funker.cli.commands import call
 from funker.client import jobs
 from funker.client.transport import base, deadlines, direct, direct_call, router_session, threaded
-from funker.deploy import keys, remote
+from funker.deploy import keys
 from funker.gateway import app, other_gateways
 from funker.gateway.api import builtin_calls, on_demand_tls
 from funker.gateway.http import connection as client_connection
@@ -37,7 +38,7 @@ from funker.jobs.queue import claim, runner, store
 from funker.protocol import connection, defaults, heartbeat
 from funker.protocol.call_ledger import OUTCOME_RETENTION_S
 from funker.reconciler import key_grace_period, loop, router_link
-from funker.reconciler.api import background_deploys
+from funker.reconciler.api import deploy_requests
 from funker.router import server as router_server
 from funker.router.core import long_polls, recovery, takeover
 from funker.router.core.scheduling import deadlocks
@@ -261,7 +262,7 @@ ORDER: dict[str, list[tuple[float, float, str]]] = {
             "the dashboard waits until a new call is stored"),
         (loop.POLL_INTERVAL_S + router_link.REPLY_TIMEOUT_S, keys._CONTROLLER_TIMEOUT_S,
             "a command waits until the router knows a new key"),
-        (background_deploys.IMAGE_WAIT_S, builtin_calls.CALL_TIMEOUT_S,
+        (deploy_requests.IMAGE_WAIT_S, builtin_calls.CALL_TIMEOUT_S,
             "clients of the gateway get the error for a misspelled image"),
         (router_session.TAKEOVER_WAIT_S, app.FIRST_LIST_TIMEOUT_S,
             "a request to a new gateway outlasts a router's failover"),
@@ -300,11 +301,13 @@ ORDER: dict[str, list[tuple[float, float, str]]] = {
         (loop.POLL_INTERVAL_S + connection.KEY_REJECTED_BACKOFF_MAX_S + REPLICA_CONNECT_S,
          rollout._REGISTRATION_TIMEOUT_S,
             "a new replica registers before a local deploy ends"),
-        (tasks.PROGRESS_TIMEOUT_S, remote._DEPLOY_TIMEOUT_S,
-            "a deploy by key reports why it failed"),
+        (tasks.PROGRESS_TIMEOUT_S, fleet_client._TIMEOUT_S,
+            "a request by key reports why it failed"),
+        (deploy_requests.PROGRESS_WAIT_S, fleet_client._TIMEOUT_S,
+            "a deploy by key goes on while the controller has nothing to report"),
         (tasks.PROGRESS_TIMEOUT_S, fleet._UNUSED_KEY_MIN_AGE_S,
             "a function's key stays until the function is there"),
-        (remote._DEPLOY_TIMEOUT_S,
+        (fleet_client._TIMEOUT_S,
          min(content.UNUSED_GRACE_S, snapshot.UNUSED_SNAPSHOT_TTL_S, unused_images.MIN_AGE_S),
             "so do its files, source and image"),
         (DEPLOYED_APP.stop_grace, key_grace_period.KEY_RETENTION_S,

@@ -13,10 +13,9 @@ from typing import NamedTuple, NoReturn
 import pytest
 
 from funker.backends.local.control_plane import lifecycle
-from funker.cli import main, router_address
+from funker.cli import fleet_client, main, router_address
 from funker.cli.foreground import group
 from funker.client.transport import direct
-from funker.deploy import remote
 from funker.images.source import git
 from funker.protocol.errors import FunkerError
 from tests import command_tree, engine_guard
@@ -137,7 +136,7 @@ def run(
     monkeypatch.setattr(group, "temporary_functions", accept)
     monkeypatch.setattr(router_address, "connect", accept)
     monkeypatch.setattr(direct, "Direct", accept)
-    monkeypatch.setattr(remote, "open_transport", accept)
+    monkeypatch.setattr(fleet_client, "open_transport", accept)
     monkeypatch.setattr(git, "run_git", accept)
     monkeypatch.setattr("webbrowser.open", accept)
     command_tree.reuse_parser(monkeypatch)

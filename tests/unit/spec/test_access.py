@@ -9,7 +9,6 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from funker.gateway.request.public_paths import is_below
-from funker.project.last_applied import dropped_options
 from funker.spec import FunctionSpec
 from funker.spec.access import (
     LABEL,
@@ -167,11 +166,9 @@ def test_messages_count_most_of_a_long_list_but_omit_no_option():
     paths = tuple(f"/{number}" for number in range(600))
     wide = Access(paths=paths, login_proxy="sso", networks=networks)
     exposures = wide.beyond(Access(networks=("192.0.2.7/32",)))
-    dropped = ", ".join(dropped_options({"allow_ips": [*networks], "public": True}, {}))
 
-    for text in (options_of(exposures), effects_of(exposures), dropped):
+    for text in (options_of(exposures), effects_of(exposures)):
         assert "10.0.0.0/24" in text
         assert "595 more" in text
         assert len(text) < 600
     assert "--login-proxy sso" in options_of(exposures)
-    assert "--public" in dropped
