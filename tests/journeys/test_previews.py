@@ -277,18 +277,17 @@ def send_deploy(ci, function):
     ci.send(BuiltinRequest(PREVIEW, "deploy", config=config, project=function.project, wait=True))
 
 
-def send_apply(ci, function):
+def send_apply(ci, function, **forged_scope):
     def raise_failure(event):
         if isinstance(event, events.Failed):
             raise event.error
 
-    nothing = dict.fromkeys(("shared", "keys", "external_volumes"), ())
-    project = ProjectScope(
-        path="", name="", label=function.project, suffix="", owners={}, **nothing
-    )
+    scope = {"path": "", "name": "", "label": function.project, "suffix": "", "owners": {}}
+    scope |= {"shared": (), "keys": (), "external_volumes": (), **forged_scope}
+    request = DeployRequest(functions=[function], project=ProjectScope(**scope), prune=True)
     target = KeyTarget(ci, pytest.fail)
     target.read([function.name], function.project)
-    target.apply(DeployRequest(functions=[function], project=project), raise_failure)
+    target.apply(request, raise_failure)
 
 
 @pytest.mark.parametrize("send", [send_deploy, send_apply])
@@ -321,6 +320,8 @@ def test_a_preview_key_cannot_change_anything_outside_its_previews(shop: Shop, s
                 send(ci, wanted)
         with pytest.raises(FunkerError, match=r"may not call funker\.fleet:deploy"):
             ci.send(fleet_api.begin("1", ["web"], scope=DEPLOY))
+        with pytest.raises(FunkerError, match="isn't for previews"):
+            send_apply(ci, forged(), label="", owners={"web-9": "shop/preview/9", "web": "shop"})
         for full_name in ("shop", "shop/staging", "bank/preview/1"):
             with pytest.raises(FunkerError):
                 ci.send(fleet_api.remove_preview(full_name))

@@ -226,6 +226,11 @@ class Apply(_NewVersions):
 class ApplyPreview(Apply):
     key_type = PreviewKey
 
+    def handle(self, fleet: FleetContext) -> object:
+        # Without a label, the caller's list of `owners` would decide what is pruned.
+        fleet.require_preview_permission(self.by, self.project.label if self.project else "")
+        return super().handle(fleet)
+
     def _visible(self, event: events.Event) -> events.Event:
         """Hide the earlier values in a dry run: an operator may have given them to the preview."""
         if not isinstance(event, events.Previewed):

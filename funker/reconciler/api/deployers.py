@@ -116,4 +116,4 @@ class PreviewKey(DeployKey):
         preview_permissions.require_no_key(name, self._fleet.backend.keys())
 
     def require_pruning(self) -> None:
-        """A preview's orphans have its label, for which `authorize` has checked the permission."""
+        """A preview's orphans have its label, for which the caller has the permission."""
