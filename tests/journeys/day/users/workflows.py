@@ -115,6 +115,7 @@ class EventPlanner(User):
         isolation = ("--isolation", "process")
         self.deploy("guest", NOTE, *isolation, "--subscribe", "party.planned")
         self.deploy("party", PARTY, *isolation)
+        self.pause(5)  # new subscribers get events from a few seconds after their deploy
 
     def step(self) -> None:
         with self.operation(runs=0) as operation:
