@@ -27,8 +27,8 @@
 #     FUNKER_PUBLISH           the router's published port for callers outside the network, with
 #                              compose.publish.yaml
 #     FUNKER_JOBS_PLACEMENT    a placement constraint for the job service, which chooses its first home
-#     FUNKER_JOBS_NODES        with compose.postgresql.yaml, a constraint that replaces the one for that
-#                              home. `funker up` sets it itself
+#     FUNKER_JOBS_NODES        with compose.postgresql.yaml, a constraint that replaces the one for the
+#                              job store's home. `funker up` sets it itself
 #     FUNKER_JOBS_REPLICAS     the number of job service replicas, with compose.postgresql.yaml
 
 x-service: &service

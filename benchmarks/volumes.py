@@ -77,7 +77,7 @@ def _peak_mb() -> float:
     peaks = [0.0]
     for process in Path("/proc").glob("[0-9]*"):
         with contextlib.suppress(OSError):  # it has ended
-            if re.search(rb"def pack\(|^tar\0", (process / "cmdline").read_bytes()):
+            if re.search(rb"def snapshot\(", (process / "cmdline").read_bytes()):
                 sizes = re.findall(r"VmHWM:\s*(\d+)", (process / "status").read_text())
                 peaks += [int(size) / 1000 for size in sizes]
     return max(peaks)

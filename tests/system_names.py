@@ -7,7 +7,7 @@ PORTABLE = {
     "fcntl": "LOCK_EX LOCK_NB LOCK_SH LOCK_UN fcntl flock ioctl",
     "os": """
         O_CLOEXEC O_CREAT O_DIRECTORY O_EXCL O_NOFOLLOW O_RDONLY O_RDWR O_WRONLY POSIX_SPAWN_DUP2
-        makedirs mknod symlink
+        chown link makedirs mknod symlink
         SEEK_CUR SEEK_END SEEK_SET WEXITSTATUS WIFSIGNALED WNOHANG WTERMSIG X_OK _exit access chdir
         chmod close cpu_count defpath devnull dup dup2 environ execv execvp fchmod fdopen fork
         fpathconf fsdecode fsencode fspath fstat fsync getcwd getegid getenv geteuid getpgid getpid
@@ -22,7 +22,7 @@ PORTABLE = {
     "signal": """
         NSIG SIGCHLD SIGHUP SIGINT SIGKILL SIGPIPE SIGSTOP SIGTERM SIGURG SIGXFSZ SIG_BLOCK SIG_DFL
         SIG_IGN SIG_UNBLOCK Signals default_int_handler getsignal pause pthread_sigmask
-        set_wakeup_fd signal SIGQUIT SIGWINCH
+        set_wakeup_fd signal SIGCONT SIGQUIT SIGWINCH
     """,
     "socket": """
         AF_INET AF_INET6 AF_UNIX CMSG_LEN IPPROTO_ICMP IPPROTO_TCP MSG_DONTWAIT MSG_PEEK SCM_RIGHTS
@@ -36,7 +36,7 @@ PORTABLE = {
 ON_LINUX = {
     "fcntl": "F_SETPIPE_SZ",
     "os": "CLD_EXITED O_NOATIME O_PATH P_PID SEEK_DATA WEXITED WNOWAIT getxattr listxattr "
-    "removexattr sched_getaffinity waitid",
+    "fdatasync removexattr setxattr sched_getaffinity waitid",
     "select": "EPOLLHUP EPOLLIN EPOLLOUT POLLIN POLLOUT POLLRDHUP epoll poll",
     "socket": "TCP_KEEPIDLE",
 }

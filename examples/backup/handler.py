@@ -1,4 +1,4 @@
-"""Backs up an app's volume and its PostgreSQL database with restic, and restores both."""
+"""Backs up a PostgreSQL database with restic, and restores it."""
 
 from __future__ import annotations
 
@@ -6,7 +6,6 @@ import os
 import subprocess
 from pathlib import Path
 
-VOLUME = Path(os.environ["VOLUME"]) if "VOLUME" in os.environ else None
 #: In the container's own file system, which is removed after each call.
 DUMP = Path("/var/tmp/database.dump")
 RETENTION = ("--keep-daily=7", "--keep-weekly=4", "--keep-monthly=6")
@@ -20,18 +19,14 @@ class BackupError(Exception):
 
 
 def backup(init: bool = False) -> str:
-    """Store one snapshot of both. With `init`, create the repository first."""
-    # Docker creates an empty volume for a misspelled name, or on another node than the app's.
-    if VOLUME and not any(VOLUME.iterdir()):
-        raise BackupError("the volume is empty: check its name and the constraint in funker.yaml")
+    """Store a dump. With `init`, create the repository first."""
     if init:
         run("restic", "init")
     run("restic", "unlock")  # removes only the stale locks, as of a run that was killed
-    # The database comes first, so that the snapshot has each file that a row refers to.
     # restic compresses the dump, and stores only what has changed.
     run("pg_dump", "--format=custom", "--compress=0", f"--file={DUMP}")
     # restic groups snapshots by host name, and each container has another one.
-    run("restic", "backup", "--host=funker", *filter(None, [VOLUME, DUMP]))
+    run("restic", "backup", "--host=funker", DUMP)
     run("restic", "tag", f"--add={COMPLETE}", "latest")
     run("restic", "forget", f"--tag={COMPLETE}", *RETENTION, "--prune")
     run("restic", "check")
@@ -39,20 +34,13 @@ def backup(init: bool = False) -> str:
 
 
 def restore(snapshot: str = "latest") -> str:
-    """Fill an empty volume and an empty database from a snapshot."""
-    if VOLUME and any(VOLUME.iterdir()):
-        raise BackupError("the volume isn't empty: restore into a new one")
+    """Fill an empty database from a snapshot."""
     if int(run("psql", "--tuples-only", f"--command={COUNT_TABLES}")):
         raise BackupError("the database has tables: restore into a new one")
-    extract = ("restic", "restore", snapshot, f"--tag={COMPLETE}", "--target=/", "--verify")
-    # The database comes first. If it fails, as for a missing role, both are still empty.
-    run(*extract, f"--include={DUMP}")
+    run("restic", "restore", snapshot, f"--tag={COMPLETE}", "--target=/", "--verify")
     database = os.environ["PGDATABASE"]
     run("pg_restore", "--single-transaction", "--no-owner", f"--dbname={database}", DUMP)
-    if VOLUME is None:
-        return "restored the database"
-    run(*extract, f"--include={VOLUME}")
-    return "restored the volume and the database"
+    return "restored the database"
 
 
 def run(*command: str | Path) -> str:

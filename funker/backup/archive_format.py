@@ -39,13 +39,27 @@ class Manifest(BaseModel, frozen=True):
     created: datetime
 
 
+class SavedVolume(BaseModel, frozen=True):
+    #: Its name, or a bind mount's path.
+    name: str
+    #: The name of its stream's parts, without their numbers.
+    member: str
+    #: The size of that stream, in bytes.
+    size: int
+    #: The host name of its node, on a swarm.
+    node: str = ""
+
+
 class Summary(BaseModel, frozen=True):
     """Describes an archive's content, for users."""
 
-    #: The numbers of functions, versions, keys, secrets, jobs and images.
+    #: The numbers of functions, versions, keys, secrets, jobs, images and volumes.
     contents: dict[str, int]
-    #: What a restore doesn't bring back, such as `the volume uploads of web`.
+    #: What a restore doesn't bring back, such as `the host path /srv of web`.
     omitted: list[str] = []
+    volumes: list[SavedVolume] = []
+    #: Why each volume that belongs to the backup is missing, by name. With any, it is incomplete.
+    failed: dict[str, str] = {}
 
 
 class ArchiveInfo(NamedTuple):

@@ -73,7 +73,8 @@ class Archive:
     ) -> None:
         self._file = file
         self._identities = identities
-        self._on_progress = on_progress
+        #: Gets the progress of each pass.
+        self.on_progress = on_progress
         self._size = file.seek(0, os.SEEK_END)
         self.info = self._check()
 
@@ -102,7 +103,7 @@ class Archive:
 
         def observe(chunk: bytes) -> None:
             on_chunk(chunk)
-            self._on_progress(self._file.tell(), self._size)
+            self.on_progress(self._file.tell(), self._size)
 
         self._file.seek(0)
         rules = MemberRules()

@@ -6,10 +6,9 @@ last, so the output of a failed backup never passes for an archive.
 
 from __future__ import annotations
 
-import gzip
+import contextlib
 import hashlib
 import io
-import itertools
 import tarfile
 import time
 from collections.abc import Callable
@@ -24,20 +23,20 @@ from funker.backup.archive_format import (
     MemberRules,
     Summary,
 )
+from funker.backup.compression import Compressor
 from funker.backup.encryption import encrypting, parse_public_key
 from funker.backup.errors import BackupError
 from funker.backup.streams import CHUNK_BYTES, Progress, ignore_progress, observed
 
 #: A stream of unknown length is split into members of this size, because tar needs sizes upfront.
 PART_BYTES = 16 * 1024 * 1024
-#: The fastest level. Most large content, such as image layers, is already compressed.
-_COMPRESSION_LEVEL = 1
 
 
 class ArchiveWriter:
     """Adds members to an archive. Not thread-safe."""
 
-    def __init__(self, tar: tarfile.TarFile, on_progress: Progress) -> None:
+    def __init__(self, tar: tarfile.TarFile, compressor: Compressor, on_progress: Progress) -> None:
+        self._compressor = compressor
         self._tar = tar
         self._on_progress = on_progress
         self._rules = MemberRules()
@@ -71,12 +70,15 @@ class ArchiveWriter:
     def add_bytes(self, name: str, content: bytes) -> None:
         self.add_file(name, io.BytesIO(content), len(content))
 
-    def add_parts(self, name: str, content: IO[bytes]) -> None:
-        """Add a stream of unknown length as the files `NAME.000000`, `NAME.000001`, ..."""
-        for number in itertools.count():
-            if not (part := content.read(PART_BYTES)):
-                return
+    def add_parts(self, name: str, content: IO[bytes]) -> int:
+        """Add a stream of unknown length as the files `NAME.000000`, ..., and return its size."""
+        size = 0
+        for number, part in enumerate(iter(lambda: content.read(PART_BYTES), b"")):
+            self._compressor.adapt_to(part)
             self.add_bytes(f"{name}.{number:06}", part)
+            size += len(part)
+        self._compressor.adapt_to(b"")
+        return size
 
     def _count(self, chunk: bytes) -> None:
         self._written_bytes += len(chunk)
@@ -101,10 +103,10 @@ def write_archive(
     try:
         with (
             encrypting(cast("IO[bytes]", measured), recipient) as plaintext,
-            gzip.GzipFile("", "wb", _COMPRESSION_LEVEL, plaintext) as compressed,
-            tarfile.TarFile(fileobj=compressed, mode="w", copybufsize=CHUNK_BYTES) as tar,
+            contextlib.closing(Compressor(plaintext)) as compressor,
+            tarfile.TarFile(fileobj=compressor, mode="w", copybufsize=CHUNK_BYTES) as tar,
         ):
-            archive = ArchiveWriter(tar, on_progress)
+            archive = ArchiveWriter(tar, compressor, on_progress)
             archive.add_bytes(MANIFEST, manifest.model_dump_json(indent=2).encode())
             summary = export(archive)
             archive.add_bytes(SUMMARY, summary.model_dump_json(indent=2).encode())

@@ -9,7 +9,7 @@ from collections.abc import Iterable
 
 from funker.protocol.key_files import ROUTER_NAME
 from funker.protocol.key_permissions import CONTROL, GATEWAY
-from funker.spec import disposable
+from funker.spec import backup_label, disposable
 from funker.spec.parse.values import SpecError
 
 #: A function's name is also its key name and its DNS name. A function with one of these names would
@@ -51,7 +51,7 @@ SHARED_VOLUMES = "funker.shared-volumes"
 
 def is_user_label(name: str) -> bool:
     """Whether a function's label is the user's own, and not one that Funker or Docker sets."""
-    return name in (SHARED_VOLUMES, disposable.LABEL) or not name.startswith(
+    return name in (SHARED_VOLUMES, disposable.LABEL, backup_label.LABEL) or not name.startswith(
         ("funker.", "com.docker.")
     )
 

@@ -298,15 +298,15 @@ def test_a_wiped_node_is_restored_from_a_backup(
         funker.ok("up")
         funker.ok("secret", "create", "password", "-", stdin=PASSWORD.encode())
         deploy_pay(installation, tmp_path, 1, "--mount", "src=uploads,dst=/uploads")
+        funker.ok("exec", "pay", "--", "sh", "-c", "echo photo > /uploads/1.jpg")
         funker.ok("backup", "--new-key", key)
         backup = funker.ok("backup", archive, "--json")
-        assert backup.json["omitted"] == ["the volume uploads of pay"]
+        assert (backup.json["omitted"], backup.json["contents"]["volumes"]) == ([], 1)
         assert not [service for service in manager.services.list() if "backup" in service.name]
 
         wipe(installation, manager)
-        assert "funker volume home" in funker.ok("restore", archive, "--key", key).stderr
-        assert "its volume is unavailable" in funker("call", "pay").stderr
-        funker.ok("volume", "home", "uploads", "node1", "--empty")
+        assert "funker volume home" not in funker.ok("restore", archive, "--key", key).stderr
+        assert funker.ok("exec", "pay", "--", "cat", "/uploads/1.jpg").stdout == "photo\n"
         until(lambda: funker("call", "pay").code == 0, "a replica")
         assert funker.ok("call", "pay").json == [1, PASSWORD]
 

@@ -1,4 +1,4 @@
-"""The production guide's backup of an app's data, with restic, PostgreSQL and an S3 server."""
+"""The database guide's dumps, with restic, PostgreSQL and an S3 server."""
 
 from __future__ import annotations
 
@@ -9,7 +9,6 @@ import re
 import shutil
 
 import pytest
-from docker.types import Mount
 
 from funker.backends.labelled_store import ALERTS_LABEL
 from funker.notifications.alerts import FIRING_DELAY_S
@@ -30,18 +29,12 @@ RUN apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -qqy \
  && echo "CREATE USER shop PASSWORD '{PASSWORD}'; CREATE DATABASE shop OWNER shop;" > /setup.sql
 CMD service postgresql start && su postgres -c "psql -f /setup.sql" && exec sleep infinity
 """
-#: A private file of the app's user, which root can read only with a capability.
-UPLOAD = """
-mkdir /data/ü && echo photo > /data/ü/1.jpg && chown -R 33:33 /data && chmod -R go= /data \
-&& chmod g+s /data/ü
-"""
 CREATE_READER = "su postgres -c 'createuser reader'"
-LIST_FILES = "find /data -printf '%p %U:%G %m\\n' && cat /data/*/*"
 BUILD_TIMEOUT_S = 600
 
 
 class Server:
-    """A container that runs PostgreSQL, and has the app's volume."""
+    """A container that runs PostgreSQL."""
 
     def __init__(self, container):
         self._container = container
@@ -75,17 +68,17 @@ def bucket(engine):
         yield server.url("shop-data")
 
 
-def test_a_volume_and_a_database_are_restored_and_a_failed_backup_is_reported(
+def test_a_database_is_restored_and_a_failed_backup_is_reported(
     funker, engine, channel, bucket, names, examples, tmp_path
 ):
     own = {
         name: names(name.replace("_", "-"))
         for name in (
-            *("shop-backup", "shop-restore", "shop_default", "shop_db", "shop_uploads"),
+            *("shop-backup", "shop-restore", "shop_default", "shop_db"),
             *("db_password", "restic_password", "s3_login"),
         )
     }
-    own |= {"node1": engine.info()["Name"], "https://s3.example.com/bucket/shop-data": bucket}
+    own |= {"https://s3.example.com/bucket/shop-data": bucket}
     backup, restore = own["shop-backup"], own["shop-restore"]
     project = shutil.copytree(examples / "backup", tmp_path / "backup")
     for file in (project / "funker.yaml", project / "handler.py"):
@@ -102,7 +95,6 @@ def test_a_volume_and_a_database_are_restored_and_a_failed_backup_is_reported(
             image,
             name=own["shop_db"],
             network=own["shop_default"],
-            mounts=[Mount("/data", own["shop_uploads"])],
             detach=True,
         )
         try:
@@ -123,8 +115,6 @@ def test_a_volume_and_a_database_are_restored_and_a_failed_backup_is_reported(
     funker.ok("deploy", cwd=project, timeout=BUILD_TIMEOUT_S)
     try:
         with new_server() as server:
-            assert "the volume is empty" in error_of(backup, "init=true")
-            server.shell(UPLOAD)
             server.sql("CREATE TABLE orders AS SELECT generate_series(1, 1000) AS id")
             assert "restic has failed" in error_of(backup), "it creates no repository by itself"
             funker.ok("call", backup, "init=true")
@@ -132,8 +122,6 @@ def test_a_volume_and_a_database_are_restored_and_a_failed_backup_is_reported(
             server.sql("INSERT INTO orders VALUES (1001); GRANT SELECT ON orders TO reader")
             job = funker.ok("jobs", "run", backup).stdout.strip()
             assert "complete" in funker.ok("jobs", "result", job).stdout
-            files = server.shell(LIST_FILES)
-            assert "the volume isn't empty" in error_of(restore)
 
         funker.ok("jobs", "run", backup)
         within = FIRING_DELAY_S + WAIT_TIMEOUT_S
@@ -142,26 +130,12 @@ def test_a_volume_and_a_database_are_restored_and_a_failed_backup_is_reported(
         assert PASSWORD not in "".join(channel.messages)
 
         with new_server() as server:
-            server.shell("rm -r /data/* && chown 0:0 /data && chmod 755 /data")
             server.sql("CREATE TABLE new_orders (id int)")
             assert "the database has tables" in error_of(restore)
             server.sql("DROP TABLE new_orders")
             assert 'role "reader" does not exist' in error_of(restore)
             server.shell(CREATE_READER)
-            assert "restored the volume and the database" in funker.ok("call", restore).stdout
-            assert server.sql("SELECT count(*) FROM orders") == "1001"
-            assert server.shell(LIST_FILES) == files
-
-            # As in the database guide, for an app without a volume.
-            settings = project / "funker.yaml"
-            settings.write_text(
-                re.sub(r".*(constraints|VOLUME|mounts):.*\n", "", settings.read_text())
-            )
-            funker.ok("deploy", cwd=project, timeout=BUILD_TIMEOUT_S)
-            server.sql("INSERT INTO orders VALUES (1002)")
-            funker.ok("call", backup)
-            funker.ok("exec", backup, "--", "psql", "-c", "DROP TABLE orders")
             assert "restored the database" in funker.ok("call", restore).stdout
-            assert server.sql("SELECT count(*) FROM orders") == "1002"
+            assert server.sql("SELECT count(*) FROM orders") == "1001"
     finally:
         funker("rm", "-y", backup, restore)

@@ -264,14 +264,18 @@ def full_disk(lab, name):
         filler.unlink()
 
 
-@pytest.mark.parametrize(
-    ("trouble", "cause"), [(outside_writer, "differs|has changed"), (full_disk, "more free disk")]
-)
-def test_a_failed_move_leaves_the_home_and_can_be_repeated(lab, trouble, cause):
+def test_a_move_to_a_full_disk_is_refused_before_anything_stops(lab):
+    with lab.app("node2") as name, full_disk(lab, name):
+        replicas = lab.running(name)
+        assert lab.says(f"volume move {name} node3", "more free disk space")
+        assert lab.running(name) == replicas
+
+
+def test_a_failed_move_leaves_the_home_and_can_be_repeated(lab):
     with lab.app("node2") as name:
-        with trouble(lab, name):
-            message = lab.funker("volume", "move", name, "node3").stderr
-        assert re.search(f"({cause}).*The home is still node2", message, re.DOTALL)
+        with outside_writer(lab, name):
+            message = " ".join(lab.funker("volume", "move", name, "node3").stderr.split())
+        assert re.search("(differs|has changed).*The home is still node2", message)
         assert until(lambda: lab.numbers(name)) == ["1"]
         assert lab.volume(name)["incomplete"] == ["node3"]
         assert lab.funker("volume", "home", name, "node3").code == 125

@@ -16,6 +16,7 @@ from funker.backends.swarm.control_plane import component_update
 from funker.backends.swarm.control_plane.up import apply as apply_up
 from funker.backends.swarm.relay import client, process
 from funker.backends.swarm.services import service_reader, tasks
+from funker.backup.volumes import packing
 from funker.cli import fleet_client
 from funker.cli.commands import call
 from funker.client import jobs
@@ -103,6 +104,8 @@ ORDER: dict[str, list[tuple[float, float, str]]] = {
             "a router sends calls between two batches of messages"),
     ],
     "routers, callers and replicas detect failed peers": [
+        (packing.MAX_PAUSE_S + liveness.PROBE_INTERVAL_S, liveness.LOST_AFTER_S,
+            "a replica that a backup pauses keeps its calls"),
         (2 * heartbeat.PING_INTERVAL_S, liveness.SUSPECT_AFTER_S,
             "a replica stays in service if one of its PINGs comes late"),
         (2 * heartbeat.PING_INTERVAL_S, heartbeat.SILENCE_TIMEOUT_S,

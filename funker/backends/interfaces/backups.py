@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import TYPE_CHECKING, Protocol
 
 from funker.backends.interfaces.info import BackendInfo
@@ -37,3 +37,16 @@ class BackupManager(BackendInfo, Protocol):
         `overrides` are those of that `up`. Can be repeated until `up` has succeeded. Raises
         `TargetInUse` before any change.
         """
+
+    def finish_import(self, archive: Archive) -> None:
+        """Restore what needs the controller, after that `up`. Skips volumes that have files."""
+
+    def restore_volumes(self, archive: Archive, names: Collection[str], *, node: str) -> list[str]:
+        """Stop the volumes' users, and start them with the archive's files. Return a line for each.
+
+        `node` is empty for the present home, or else this node. Files that the node has are kept in
+        another volume.
+        """
+
+    def restore_jobs(self, archive: Archive, *, node: str) -> list[str]:
+        """Like `restore_volumes`, for the job store. The controller stays paused afterwards."""

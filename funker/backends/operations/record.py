@@ -41,6 +41,7 @@ KINDS = {
     "secret replacement": Kind(1, "refuse"),
     "change of a volume's home": Kind(1, "ignore"),
     "volume move": Kind(1, "refuse", is_preemptible=False),
+    "restore of a volume": Kind(1, "refuse", is_preemptible=False),
     "rollback": Kind(2, "wait"),
     "scaling to zero": Kind(3, "ignore"),
     "removal": Kind(4, "ignore"),

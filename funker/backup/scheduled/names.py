@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import re
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from datetime import UTC, datetime
 from typing import NamedTuple
 
@@ -39,10 +39,14 @@ def archives(file_names: Iterable[str]) -> list[ArchiveName]:
     return sorted(found)
 
 
-def expired(existing: Iterable[ArchiveName], new: ArchiveName, keep: int) -> list[ArchiveName]:
+def expired(
+    existing: Iterable[ArchiveName], new: ArchiveName, keep: int, protected: Container[int] = ()
+) -> list[ArchiveName]:
     """Return the archives to remove once `new` is complete, oldest first.
 
     Archives with a later time than `new` stay and don't count, because either clock may be wrong.
+    Those with a `protected` time stay, too.
     """
     earlier = sorted(name for name in existing if name.owner == new.owner and name < new)
-    return earlier[: max(0, len(earlier) - (keep - 1))]
+    surplus = earlier[: max(0, len(earlier) - (keep - 1))]
+    return [name for name in surplus if name.created not in protected]

@@ -1,6 +1,7 @@
 """Tests a destination, makes a backup there, and opens the newest one.
 
-Archives are removed only after a new one is complete, and only those of the same controller.
+Archives are removed only after a new one is complete, and only those of the same controller. The
+last one that has a volume stays for as long as newer backups fail to save that volume.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import IO, Protocol
 
-from funker.backup.archive_format import ArchiveInfo
+from funker.backup.archive_format import ArchiveInfo, Summary
 from funker.backup.errors import BackupError, BadDestination
 from funker.backup.scheduled import names, settings
 from funker.backup.scheduled.directory import Directory
@@ -96,15 +97,17 @@ def back_up(
     if completed:
         name = completed[-1]
         size, sha256 = _measure(destination, name)
-        omitted = []
+        summary, last_saved = Summary(contents={}), request.last_saved  # its content is unknown
     else:
         name = ArchiveName(request.started_at, request.owner)
         with destination.writing(str(name)) as file:
             info = write(file)
-        size, sha256, omitted = info.size, info.sha256, info.summary.omitted
+        size, sha256, summary = info.size, info.sha256, info.summary
+        last_saved = {each: at for each, at in request.last_saved.items() if each in summary.failed}
+        last_saved |= {volume.name: name.created for volume in summary.volumes}
     removed = []
     retention_error = ""
-    for old in map(str, names.expired(existing, name, keep)):
+    for old in map(str, names.expired(existing, name, keep, last_saved.values())):
         try:
             destination.remove(old)
             removed.append(old)
@@ -115,7 +118,9 @@ def back_up(
         location=f"{destination}/{name}",
         size=size,
         sha256=sha256,
-        omitted=omitted,
+        omitted=summary.omitted,
+        failed=summary.failed,
+        last_saved=last_saved,
         removed=removed,
         retention_error=retention_error,
     )

@@ -95,6 +95,7 @@ class Scheduler:
             owner=state.owner,
             due_at=int(states.due_at(state, self._schedule)),
             started_at=int(state.attempted_at),
+            last_saved=state.last_saved,
         )
         try:
             self._save(state)
@@ -133,6 +134,8 @@ def _log_backup(backup: Backup) -> None:
     log.info("backed up to %s: %d bytes, SHA-256 %s", backup.location, backup.size, backup.sha256)
     for omitted in backup.omitted:
         log.info("not included in the backup: %s", omitted)
+    for name, reason in backup.failed.items():
+        log.warning("the backup lacks %s: %s", name, reason)
     for name in backup.removed:
         log.info("removed the old backup %s", name)
     if backup.retention_error:

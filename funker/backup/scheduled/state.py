@@ -41,11 +41,15 @@ class State(BaseModel, frozen=True):
     enabled_at: int
     #: The time of the last complete archive.
     succeeded_at: int | None = None
+    #: What that archive leaves out.
+    omitted: list[str] = []
+    #: See `Request.last_saved`.
+    last_saved: dict[str, int] = {}
     #: The number of attempts since then, including a running one.
     attempts: int = 0
     #: When the last attempt failed, or else when it started.
     attempted_at: float = 0.0
-    #: The message for `funker ls`. Empty unless a backup or its retention has failed.
+    #: The message for `funker ls`. Empty unless a backup, a volume or the retention has failed.
     problem: str = ""
     problem_since: float = 0.0
 
@@ -87,9 +91,12 @@ def on_failed(state: State, reason: str, now: float) -> State:
 
 
 def on_succeeded(state: State, backup: Backup, now: float) -> State:
-    problem = backup.retention_error and f"old backups aren't removed: {backup.retention_error}"
-    succeeded = _with_problem(state, problem, now)
-    return succeeded.model_copy(update={"succeeded_at": backup.created, "attempts": 0})
+    problems = [f"the last backup lacks {name}: {why}" for name, why in backup.failed.items()]
+    if backup.retention_error:
+        problems.append(f"old backups aren't removed: {backup.retention_error}")
+    changes = {"omitted": backup.omitted, "last_saved": backup.last_saved, "attempts": 0}
+    succeeded = _with_problem(state, "; ".join(problems), now)
+    return succeeded.model_copy(update=changes | {"succeeded_at": backup.created})
 
 
 def _with_problem(state: State, problem: str, now: float) -> State:
@@ -99,7 +106,9 @@ def _with_problem(state: State, problem: str, now: float) -> State:
 
 def health_reports(state: State, schedule: Schedule, now: float) -> Iterator[HealthReport]:
     if state.succeeded_at is not None:
-        yield HealthReport("last_backup", age_s=_age_s(state.succeeded_at, now))
+        yield HealthReport(
+            "last_backup", why="; ".join(state.omitted), age_s=_age_s(state.succeeded_at, now)
+        )
     if state.problem:
         yield HealthReport("backup", why=state.problem, age_s=_age_s(state.problem_since, now))
     elif (late_s := _age_s(due_at(state, schedule), now)) > OVERDUE_AFTER_S:

@@ -22,10 +22,12 @@ class Request(BaseModel, frozen=True):
     due_at: int
     #: The Unix time for the name of a new archive.
     started_at: int
+    #: The time of the newest archive that has each volume, by the volume's name.
+    last_saved: dict[str, int] = {}
 
 
 class Backup(BaseModel, frozen=True):
-    """A complete archive at the destination."""
+    """A finished archive at the destination."""
 
     created: int
     location: str
@@ -33,6 +35,10 @@ class Backup(BaseModel, frozen=True):
     sha256: str
     #: What the archive leaves out.
     omitted: list[str] = []
+    #: Why each volume that couldn't be saved is missing, by name.
+    failed: dict[str, str] = {}
+    #: The request's `last_saved`, after this backup.
+    last_saved: dict[str, int] = {}
     #: The names of the archives that retention has removed.
     removed: list[str] = []
     #: Why retention has failed. Empty if it hasn't.

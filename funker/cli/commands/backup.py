@@ -14,6 +14,7 @@ import typer
 
 from funker.backends.controller_settings import CONTROLLER_SETTINGS
 from funker.cli import migrated, options, output
+from funker.cli.commands.up import print_changes
 from funker.cli.exit_codes import UsageError
 from funker.cli.output import Format, as_data
 from funker.cli.progress_bar import progress_bar
@@ -71,8 +72,8 @@ def backup(
 ) -> None:
     """Write an encrypted backup of functions and the controller.
 
-    It has the functions, versions, keys, secrets, jobs, certificates and images. Functions and jobs
-    keep running. Create a key first, once, with --new-key. To schedule backups, use
+    It has the functions, versions, keys, secrets, volumes, jobs, certificates and images. Functions
+    and jobs keep running. Create a key first, once, with --new-key. To schedule backups, use
     `funker up --backup`.
     """
     output_format = options.resolve_format(format, json, default=Format.TABLE)
@@ -118,6 +119,26 @@ def restore(
         ),
     ],
     key: Annotated[Path, typer.Option(metavar="FILE", help=_KEY_HELP)],
+    volumes: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--volume",
+            metavar="NAME",
+            help="Restore only this volume, while the rest keeps running.",
+        ),
+    ] = None,
+    jobs: Annotated[
+        bool, typer.Option("--jobs", help="Restore only the jobs, and leave them paused.")
+    ] = False,
+    node: Annotated[
+        str | None,
+        typer.Option(
+            "--node",
+            metavar="NODE",
+            help="The new home for --volume and --jobs. By default it is the present one, if that "
+            "is available. Swarm only.",
+        ),
+    ] = None,
     http: Annotated[
         str | None, typer.Option(metavar="PORT", help="Serve HTTP on another port than before.")
     ] = None,
@@ -156,14 +177,15 @@ def restore(
             help="Give the networks another MTU than before, as for `funker up`. Swarm only.",
         ),
     ] = None,
+    yes: options.Yes = False,
     format: options.Output = None,
     json: options.Json = False,
 ) -> None:
     """Restore a backup, and start the controller.
 
-    The swarm or state directory must be empty. Jobs and schedules stay paused until
-    `funker up --resume`, because they may have run since the backup. If the restore is interrupted,
-    run it again.
+    Without --volume or --jobs, the swarm or state directory must be empty. Jobs and schedules stay
+    paused until `funker up --resume`, because they may have run since the backup. If the restore is
+    interrupted, run it again.
     """
     from funker.spec.parse.values import parse_address
 
@@ -178,16 +200,27 @@ def restore(
         "FUNKER_SUBNET": subnet,
         "FUNKER_MTU": str(mtu or ""),
     }
+    if volumes or jobs:
+        if http:
+            raise UsageError("--http is only for a whole restore", hint="Use `funker up --http`.")
+        lines = _restore_data(session, archive, key, volumes or [], node or "", jobs=jobs, yes=yes)
+        print_changes(lines, output_format, if_unchanged="")
+        return
+    if node:
+        raise UsageError("--node needs --volume or --jobs", hint="A whole restore uses this node.")
     # An override also takes precedence over FUNKER_PAUSED in the user's shell.
     overrides = {name: value for name, value in given.items() if value} | {"FUNKER_PAUSED": "1"}
     with _opened(archive, key) as (location, opened):
         info = opened.info
         _require_backend(info.manifest.backend, session.backend_name())
         backend = session.backend()
-        warnings = backend.import_archive(opened, overrides)
-    for warning in warnings:
-        output.warn(warning)
-    changes = _start(session, backend, overrides)
+        with _reading(opened):
+            warnings = backend.import_archive(opened, overrides)
+        for warning in warnings:
+            output.warn(warning)
+        changes = _start(session, backend, overrides)
+        with _reading(opened):
+            backend.finish_import(opened)
     created = _time(info)
     fields = {**_fields(location, info), "changes": changes, "warnings": warnings, "paused": True}
     lines = [
@@ -197,6 +230,33 @@ def restore(
     ]
     output.data(as_data(fields, output_format) or "".join(f"{line}\n" for line in lines))
     _warn_of_omissions(info)
+
+
+def _restore_data(
+    session: Session,
+    source: str,
+    key: Path,
+    volumes: list[str],
+    node: str,
+    *,
+    jobs: bool,
+    yes: bool,
+) -> list[str]:
+    """Restore volumes or the jobs into a running installation. Return a line for each change."""
+    from funker.backup.volumes import members
+
+    session.needs_same_release = True
+    with _opened(source, key) as (_, opened):
+        _require_backend(opened.info.manifest.backend, session.backend_name())
+        members.named(opened, volumes)
+        names = ", ".join([*volumes, *(["the jobs"] if jobs else [])])
+        output.confirm(f"Set {names} back to {_time(opened.info)}", yes=yes)
+        backend = session.backend()
+        with _reading(opened):
+            lines = backend.restore_volumes(opened, volumes, node=node) if volumes else []
+            if jobs:
+                lines += [*backend.restore_jobs(opened, node=node), _PAUSE_NOTICE]
+    return lines
 
 
 def _create_key(backend: BackupManager, path: Path) -> str:
@@ -250,9 +310,16 @@ def _opened(source: str, key: Path) -> Iterator[tuple[str, Archive]]:
             location, file = stack.enter_context(open_stored(source, os.environ))
         else:
             location, file = source, stack.enter_context(open_file(Path(source)))
-        on_progress = stack.enter_context(progress_bar())
-        report_progress(f"checking {location}")
-        yield location, Archive(file, identities, on_progress=on_progress)
+        with progress_bar() as on_progress:
+            report_progress(f"checking {location}")
+            archive = Archive(file, identities, on_progress=on_progress)
+        yield location, archive
+
+
+@contextlib.contextmanager
+def _reading(archive: Archive) -> Iterator[None]:
+    with progress_bar() as archive.on_progress:
+        yield
 
 
 def _verify(source: str, key: Path, output_format: Format) -> None:
@@ -260,8 +327,9 @@ def _verify(source: str, key: Path, output_format: Format) -> None:
         info = opened.info
     if output_format is Format.TABLE:
         manifest = info.manifest
+        state = "an incomplete" if info.summary.failed else "a complete"
         output.data(
-            f"{location} is a complete {manifest.backend} backup of {_time(info)}, "
+            f"{location} is {state} {manifest.backend} backup of {_time(info)}, "
             f"by funker {manifest.funker}\n"
         )
     _report(location, info, output_format)
@@ -288,7 +356,8 @@ def _start(session: Session, backend: ControllerManager, overrides: Mapping[str,
     except FunkerError:
         output.warn(
             "the backup is restored, but the controller didn't start. Fix the error below, and "
-            f"run `funker up --backend {backend.name}`: jobs and schedules stay paused"
+            f"run `funker up --backend {backend.name}`: jobs and schedules stay paused. Then "
+            "restore each volume that is missing with `--volume`"
         )
         raise
 
@@ -300,11 +369,20 @@ def _report(location: str, info: ArchiveInfo, output_format: Format) -> None:
     else:
         output.data(as_data(_fields(location, info), output_format) or f"{text}\n")
     _warn_of_omissions(info)
+    if failed := info.summary.failed:
+        from funker.backup.errors import BackupError
+
+        raise BackupError(
+            f"the backup is incomplete: it lacks {', '.join(failed)}",
+            hint="All else can be restored from it. Correct the cause, and back up again.",
+        )
 
 
 def _warn_of_omissions(info: ArchiveInfo) -> None:
     for omitted in info.summary.omitted:
         output.warn(f"not included: {omitted}")
+    for name, reason in info.summary.failed.items():
+        output.warn(f"{name} couldn't be saved: {reason}")
 
 
 def _fields(location: str, info: ArchiveInfo) -> dict[str, object]:

@@ -20,6 +20,7 @@ STEPS = (
     Step(format=3, prepare=volumes.record_formerly_shared),
     Step(format=3, finish=volumes.replace_constraints),
     Step(format=3, finish=volumes.remove_old_labels),
+    Step(format=3, finish=volumes.announce_backups),
     Step(format=3, prepare=adopted.restore_lowered_counts),
     Step(format=3, prepare=adopted.record_unknown_counts),
     # Twice, because the old controller may deploy until it is replaced.

@@ -15,9 +15,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from pydantic import BaseModel, ValidationError
 
 from funker.backends.errors import Removed
+from funker.backends.swarm.backup import selection
+from funker.backends.swarm.control_plane import stack
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Node, ServiceSpec
-from funker.backends.swarm.services import node_labels
+from funker.backends.swarm.services import components, node_labels
 from funker.backends.swarm.services.adoption_records import RECORD_LABEL
 from funker.backends.swarm.services.components import is_adopted_service
 from funker.backends.swarm.services.exclusion_label import home_constraints, set_home_constraints
@@ -34,7 +36,9 @@ from funker.backends.swarm.volumes import first_home, store
 from funker.backends.swarm.volumes.driver import Driver
 from funker.backends.swarm.volumes.record import Home, VolumeRecord
 from funker.backends.swarm.volumes.rule import Homes, governed_mounts, home_on, user_of
+from funker.backends.swarm.volumes.survey import Survey
 from funker.progress_log import report_warning
+from funker.spec import backup_label
 from funker.spec.reserved_names import SHARED_VOLUMES
 
 #: Followed by a function's name. Each node has the function's record in such a label.
@@ -191,3 +195,17 @@ def _homes(places: Mapping[str, str], nodes: Sequence[Node]) -> Iterator[Home]:
         matches = [node for node in nodes if node["ID"] == node_id]
         matches += [node for node in nodes if hostname(node) == name]  # it has joined again
         yield home_on(matches[0]) if matches else Home(node_id=node_id, hostname=name)
+
+
+def announce_backups(engine: Engine) -> None:
+    """Say how much scheduled archives grow. They have no volumes up to release 0.4.0."""
+    settings = stack.previous_settings(engine, components.services(engine))
+    found = selection.data_of(engine.api.services()) if settings.get("FUNKER_BACKUP") else []
+    if names := [data.source for data in found if data.is_included]:
+        sizes = Survey(engine).sizes().values()
+        total = sum(max((each.get(name, 0) for each in sizes), default=0) for name in names)
+        amount = f"up to {total // 2**20 + 1} MiB" if sizes else "their size"
+        report_warning(
+            f"backups now contain the volumes {', '.join(names)}, so each archive grows by "
+            f"{amount}. The label {backup_label.LABEL}=false leaves a function's volumes out"
+        )

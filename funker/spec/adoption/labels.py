@@ -30,6 +30,8 @@ funker.timeout          how long a response may stall, and a replica may drain (
 funker.shared-volumes   `true` if its volumes and bind mounts have the same data on all nodes
 funker.disposable       the paths in its container whose data may be lost at each sleep, separated
                         by commas. `/` means all
+funker.backup           `true` if backups contain its volumes and bind mounts, or the targets of
+                        those that they contain, separated by commas
 funker.routes-in-labels  `true` if nothing outside of labels refers to it in Traefik. It is needed
                         only where Funker can't read Traefik's API
 """
@@ -43,7 +45,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TypeVar
 
-from funker.spec import disposable
+from funker.spec import backup_label, disposable
 from funker.spec.adoption.finding import Finding
 from funker.spec.function import FunctionSettings
 from funker.spec.labels import (
@@ -89,7 +91,7 @@ _HTTP_ROWS = (
 )
 _KNOWN = (
     *(ENABLE, *_SCALE_FIELDS, CPU, PINNED, QUERY, TARGET, NEEDS),
-    *(SHARED_VOLUMES, DISPOSABLE, ROUTES_IN_LABELS),
+    *(SHARED_VOLUMES, DISPOSABLE, backup_label.LABEL, ROUTES_IN_LABELS),
     *(AWAKE_HOURS_LABEL, *(row.label for row in _HTTP_ROWS)),
     *(PORT, HOST, STICKY, HEALTH_PATH, _SLOTS, MAX_INFLIGHT_LABEL, _TIMEOUT),
 )

@@ -14,7 +14,7 @@ import pyrage
 import pytest
 
 from funker.backends.errors import EngineUnavailable
-from funker.backup.archive_format import ArchiveInfo, Summary
+from funker.backup.archive_format import ArchiveInfo, SavedVolume, Summary
 from funker.backup.errors import BackupError, BadDestination
 from funker.backup.scheduled import names, operations, settings
 from funker.backup.scheduled.directory import Directory
@@ -189,6 +189,29 @@ def test_without_its_state_a_controller_removes_no_earlier_archive(
     controller.run(5 * DAY)
     assert controller.archive_hours()[:3] == [0, 15, 39]
     assert len(controller.archive_hours()) == 6
+
+
+def test_the_last_archive_with_a_volume_stays_while_later_ones_lack_it(
+    controller: Controller,
+) -> None:
+    def has(summary: Summary) -> None:
+        write = Controller._write
+        controller._write = lambda output: write(controller, output)._replace(summary=summary)
+
+    whole = Summary(contents={}, volumes=[SavedVolume(name="data", member="data/0", size=1)])
+    has(whole)
+    controller.run(DAY)
+    has(Summary(contents={}, failed={"data": "its node is down"}, omitted=["a path"]))
+    controller.restart()
+    controller.run(5 * DAY)
+    assert controller.archive_hours() == [15, 87, 111, 135]
+    reports = {report.kind: report.why for report in controller.scheduler.health_reports()}
+    lacks = "the last backup lacks data: its node is down"
+    assert reports == {"last_backup": "a path", "backup": lacks}
+    has(whole)
+    controller.run(DAY)
+    assert controller.archive_hours() == [111, 135, 159]
+    assert [report.kind for report in controller.scheduler.health_reports()] == ["last_backup"]
 
 
 def test_retention_removes_only_the_own_archives_and_unfinished_files(tmp_path: Path) -> None:

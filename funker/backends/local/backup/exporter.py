@@ -13,7 +13,7 @@ from pathlib import Path
 
 from funker.backends.errors import NoController
 from funker.backends.labelled_store import VERSION_LABEL, KeyStore
-from funker.backends.local.backup import files
+from funker.backends.local.backup import files, volumes
 from funker.backends.local.builder.snapshot import referenced_snapshots
 from funker.backends.local.control_plane import saved_settings
 from funker.backends.local.state import StateDirectory
@@ -59,7 +59,8 @@ def export(state: StateDirectory, archive: ArchiveWriter) -> Summary:
             header = _header(state, path, path.lstat())
             with path.open("rb") if header.isreg() else contextlib.nullcontext() as file:
                 archive.add(header.name, header, file)
-    return Summary(contents=contents, omitted=_omitted(state))
+        saved, omitted = volumes.save(state, archive)
+    return saved.summary(contents, [*omitted, *_omitted_jobs(state)])
 
 
 def _read_small_files(state: StateDirectory) -> Iterator[tuple[tarfile.TarInfo, bytes]]:
@@ -67,7 +68,8 @@ def _read_small_files(state: StateDirectory) -> Iterator[tuple[tarfile.TarInfo, 
     tops = [
         path
         for path in sorted(state.root.iterdir())
-        if files.is_backed_up(path.name) and path not in (state.code, state.jobs)
+        if files.is_backed_up(path.name)
+        and path.name not in (state.code.name, state.jobs.name, *files.VOLUMES)
     ]
     for path in (path for top in tops for path in _walk(top, follow_links=True)):
         with contextlib.suppress(FileNotFoundError):  # a temporary file has been renamed
@@ -144,13 +146,8 @@ def _count(state: StateDirectory) -> dict[str, int]:
     }
 
 
-def _omitted(state: StateDirectory) -> list[str]:
-    volumes = [
-        f"the volume {mount.source} of {name}"
-        for name, record in state.records().items()
-        for mount in record.spec.mounts
-    ]
-    return volumes + [
+def _omitted_jobs(state: StateDirectory) -> list[str]:
+    return [
         f"the jobs in the database that {name} names, such as PostgreSQL"
         for name in _store_settings(state)
     ]

@@ -31,6 +31,9 @@ _TRANSIENT = frozenset(
         "sockets",
     }
 )
+#: Archives have these up to release 0.4.0. Now volumes have members of their own, and those of
+#: `dev` and `run` are left out.
+VOLUMES = ("volumes", "dev-data", "run-data")
 
 
 def is_backed_up(name: str) -> bool:

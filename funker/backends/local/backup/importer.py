@@ -20,7 +20,7 @@ from funker.backends.errors import NoController
 from funker.backends.installation_format import FIRST_FORMAT
 from funker.backends.labelled_store import ALERTS_LABEL, KeyStore
 from funker.backends.local import agent_api
-from funker.backends.local.backup import files
+from funker.backends.local.backup import files, volumes
 from funker.backends.local.control_plane import saved_settings
 from funker.backends.local.process import remove_tree
 from funker.backends.local.state import StateDirectory
@@ -29,8 +29,10 @@ from funker.backup.errors import BadArchive
 from funker.backup.job_snapshot import count_jobs, has_store
 from funker.backup.reader import Archive, Member
 from funker.backup.restore_state import RestoreMarker, needs_import
+from funker.backup.volumes.members import is_volume
+from funker.backup.volumes.unpacking import has_files
 from funker.notifications import stored_state
-from funker.progress_log import report_progress
+from funker.progress_log import report_progress, report_warning
 
 _CLEANUP_HINT = (
     "To start from an empty directory, set FUNKER_STATE_DIR, or run `funker down` and move {} away."
@@ -54,14 +56,28 @@ def import_archive(state: StateDirectory, archive: Archive) -> None:
             remove_tree(staged.root)
             staged.root.mkdir(mode=0o700)
             with archive.members() as members:
-                _extract(members, staged.root)
+                _extract((each for each in members if not is_volume(each)), staged.root)
             _adapt(staged, state)
             files.write_marker(state, RestoreMarker(archive=digest))
             _move_into_place(staged, state)
+            _restore_volumes(state, archive)
             files.write_marker(state, RestoreMarker(archive=digest, is_imported=True))
         finally:
             remove_tree(staged.root)
             lock.truncate(0)
+
+
+def _restore_volumes(state: StateDirectory, archive: Archive) -> None:
+    """A volume that has files may be newer than the archive, and stays as it is."""
+    missing = []
+    for volume in archive.info.summary.volumes:
+        if has_files(volumes.directory_for(state, volume.name)):
+            report_warning(f"{volume.name} keeps the files that it has. `--volume` replaces them")
+        else:
+            missing.append(volume)
+    volumes.require_space(state, missing)
+    for line in volumes.restore(state, archive, missing):
+        report_progress(line)
 
 
 def _existing(state: StateDirectory) -> list[str]:
@@ -100,12 +116,12 @@ def _extract(members: Iterable[Member], destination: Path) -> None:
         elif member.header.issym():
             path.symlink_to(member.header.linkname)
         else:
-            _write_file(member, path)
+            write_file(member, path)
     for path, mode in directory_modes.items():  # last, because snapshots are read-only
         path.chmod(mode)
 
 
-def _write_file(member: Member, path: Path) -> None:
+def write_file(member: Member, path: Path) -> None:
     with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
         file.writelines(member.chunks)
         file.flush()

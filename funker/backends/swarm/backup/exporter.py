@@ -7,13 +7,13 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Any, cast
+from typing import Any
 
 from funker.backends.controller_settings import without_defaults
 from funker.backends.errors import NoController
 from funker.backends.installation_format import FIRST_FORMAT
 from funker.backends.labelled_store import HOLD_LABEL, OPERATION_LABEL, ROLLOUT_LABEL, KeyStore
-from funker.backends.swarm.backup import helper, image_files, records, swarm_state
+from funker.backends.swarm.backup import helper, image_files, records, selection, swarm_state
 from funker.backends.swarm.backup.extraction import Extractor
 from funker.backends.swarm.backup.swarm_state import SwarmState
 from funker.backends.swarm.control_plane import (
@@ -24,7 +24,7 @@ from funker.backends.swarm.control_plane import (
 )
 from funker.backends.swarm.control_plane.up import kept_image
 from funker.backends.swarm.engine.client import Engine
-from funker.backends.swarm.engine.objects import Service, ServiceSpec
+from funker.backends.swarm.engine.objects import Service
 from funker.backends.swarm.services import components
 from funker.backends.swarm.services.adoption_records import OWNERSHIP_LABEL, RECORD_LABEL
 from funker.backends.swarm.services.availability import require_active
@@ -40,10 +40,12 @@ from funker.backends.swarm.services.service_reader import (
 )
 from funker.backends.swarm.services.store import SwarmStore
 from funker.backends.swarm.usage import sleep_memory
+from funker.backends.swarm.volumes import store as volume_store
 from funker.backends.swarm.volumes.store import MOVE_LABEL
 from funker.backup.archive_format import Summary
 from funker.backup.errors import BackupError
 from funker.backup.restore_state import require_complete
+from funker.backup.volumes.members import VolumeWriter
 from funker.backup.writer import ArchiveWriter
 from funker.progress_log import report_progress
 from funker.spec.labels import CREATED_LABEL, KEY_LABEL
@@ -77,7 +79,7 @@ def export(
     with engine.errors():
         services: list[Service] = engine.api.services()
         controller = components.services_by_component(engine)
-        if not controller.keys() >= {"anchor", "jobs"}:
+        if not controller.keys() >= {"anchor", "jobs", "reconciler"}:
             raise NoController(
                 "a backup needs the controller, and none is up",
                 hint="Start it with `funker up`, or paused with `FUNKER_PAUSED=1 funker up`.",
@@ -115,8 +117,11 @@ def export(
         archive.expect(images.size)
         archive.add_bytes(swarm_state.STATE_MEMBER, state.model_dump_json(indent=1).encode())
         extractor = Extractor(engine, controller["anchor"], local_node_id, service_prefix)
-        _add_secrets(archive, extractor, secret_objects)
-        job_count = _add_volumes(archive, extractor, owners)
+        homes, data = volume_store.load(engine), selection.data_of(services)
+        with contextlib.closing(extractor):
+            _add_secrets(archive, extractor, secret_objects)
+            job_count = _add_volumes(archive, extractor, owners)
+            saved = _add_data(engine, archive, extractor, data, controller["reconciler"])
         if images.names:
             report_progress("saving the images")
             with image_files.saved(engine, images.names.values()) as file:
@@ -131,10 +136,10 @@ def export(
         "images": len(included),
     }
     missing = {name for image in references.keys() - included for name in references[image]}
-    omitted = list(_omitted(services, state, missing))
+    omitted = [*selection.omitted(data, homes), *_omitted(services, state, missing)]
     if own_image and not state.controller_image:
         omitted.append(f"the controller's image {own_image['name']}: a restore needs `--image`")
-    return Summary(contents=contents, omitted=omitted)
+    return saved.summary(contents, omitted)
 
 
 def _oldest_first(objects: Iterable[dict[str, Any]]) -> list[dict[str, Any]]:
@@ -247,12 +252,32 @@ def _add_volumes(
     return job_count
 
 
+def _add_data(
+    engine: Engine,
+    archive: ArchiveWriter,
+    extractor: Extractor,
+    found: Sequence[selection.Data],
+    reconciler: Service,
+) -> VolumeWriter:
+    """Add the volumes of functions and other services."""
+    writer = VolumeWriter(archive)
+    for data in (each for each in found if each.is_included):
+        # A home may have changed, or its node failed, while the volumes before it were saved.
+        homes = volume_store.load(engine)
+        node = selection.node_of(data, homes, engine.api.tasks())
+        if any(data.source in move.sources for move in homes.moves):
+            writer.fail(data.source, "it is being moved or restored")
+        elif isinstance(node, str):
+            writer.fail(data.source, node)
+        else:
+            stream = extractor.snapshot(data.mount, node["ID"], reconciler)
+            writer.add(data.source, stream, node=hostname(node))
+    return writer
+
+
 def _omitted(
     services: Sequence[Service], state: SwarmState, without_images: set[str]
 ) -> Iterator[str]:
-    yield from swarm_state.omitted_mounts(
-        [{"Spec": cast(ServiceSpec, spec)} for spec in state.services]
-    )
     if "jobs" not in state.volumes:
         yield "the jobs in PostgreSQL"
     if without_images:

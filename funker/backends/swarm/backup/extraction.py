@@ -7,16 +7,17 @@ reaches only this node, so a volume's node sends its files to a service here (se
 from __future__ import annotations
 
 import contextlib
+import functools
 import inspect
 import tarfile
 import time
-from collections.abc import Generator, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from typing import IO
 
 import zmq
 
 from funker.backends.swarm import temporary_service
-from funker.backends.swarm.backup import helper
+from funker.backends.swarm.backup import copy_program, helper
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import (
     ContainerSpec,
@@ -35,9 +36,11 @@ from funker.backends.swarm.services.tasks import (
     error_of,
     state_of,
 )
+from funker.backends.swarm.volumes import holder
 from funker.backup import job_snapshot
 from funker.backup.errors import BackupError
 from funker.backup.streams import chunks_of, file_of
+from funker.backup.volumes import packing, unpacking
 
 #: A file in a tar stream, and its content.
 File = tuple[tarfile.TarInfo, IO[bytes]]
@@ -47,6 +50,8 @@ _START_TIMEOUT_S = 300.0
 #: How long the engine may take to record the exit code of an `exec` whose output has ended.
 _EXIT_TIMEOUT_S = 10.0
 _SLEEP = ["sleep", "infinity"]
+#: What root needs to read any file, and to create one with any owner, mode and attributes.
+_CAPABILITIES = ("CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "MKNOD", "SETFCAP", "SYS_ADMIN")
 
 
 class Extractor:
@@ -57,6 +62,11 @@ class Extractor:
         self._engine = engine
         self._anchor = anchor
         self._local_node_id = local_node_id
+        self._networks: list[NetworkAttachment] = [
+            {"Target": net["Target"]} for net in _template(anchor)["Networks"]
+        ]
+        #: Removes the receiver.
+        self._services = contextlib.ExitStack()
 
     def secrets(self, ids_by_name: Mapping[str, str]) -> Generator[File]:
         """Yield a file for each secret, named after it. Raises `BackupError`."""
@@ -67,24 +77,43 @@ class Extractor:
 
     def volumes(self, owners: Mapping[str, Service]) -> Generator[tuple[str, File]]:
         """Yield the files in the volumes of these components, each with the component's name."""
-        if not owners:
-            return
-        networks: list[NetworkAttachment] = [
-            {"Target": net["Target"]} for net in _template(self._anchor)["Networks"]
-        ]
-        receiver = self._started(
-            f"{self._prefix}-receiver", self._local_node_id, {"Command": _SLEEP}, networks
-        )
-        with receiver as (host, task):
-            for component, owner in owners.items():
-                public_key, secret_key = (key.decode() for key in zmq.curve_keypair())
-                container = _sender(owner, component, host, public_key)
-                node_id = self._node_of(owner)
-                with self._started(f"{self._prefix}-{component}", node_id, container, networks):
-                    variables = {helper.KEY_VARIABLE: secret_key}
-                    subject = f"the volume of {owner['Spec']['Name']}"
-                    for file in self._files(task, "receive", variables, subject=subject):
-                        yield component, file
+        for component, owner in owners.items():
+            sender = functools.partial(_sender, owner, component)
+            with self._sending(component, self._node_of(owner), sender) as (task, variables):
+                subject = f"the volume of {owner['Spec']['Name']}"
+                for file in self._files(task, "receive", variables, subject=subject):
+                    yield component, file
+
+    def snapshot(self, mount: MountSpec, node_id: str, reconciler: Service) -> Generator[bytes]:
+        """Yield the stream of a volume. The reconciler's access to Docker pauses its writers."""
+
+        def sender(host: str, public_key: str) -> ContainerSpec:
+            template = container_of(reconciler)
+            container = copier(template, public_key, "save", host, mount["Source"])
+            return container | {"Mounts": [holder.mounted(mount), *template["Mounts"]]}
+
+        with self._engine.errors(), self._sending("data", node_id, sender) as (task, variables):
+            yield from self._output(task, "receive", variables, "its files")
+
+    def close(self) -> None:
+        self._services.close()
+
+    @functools.cached_property
+    def _receiver(self) -> tuple[str, Task]:
+        name, container = f"{self._prefix}-receiver", ContainerSpec(Command=_SLEEP)
+        started = self._started(name, self._local_node_id, container, self._networks)
+        return self._services.enter_context(started)
+
+    @contextlib.contextmanager
+    def _sending(
+        self, suffix: str, node_id: str, sender: Callable[[str, str], ContainerSpec]
+    ) -> Iterator[tuple[Task, dict[str, str]]]:
+        """Run a sender for a host and a public key. Yield the receiver's task and variables."""
+        host, task = self._receiver
+        public_key, secret_key = (key.decode() for key in zmq.curve_keypair())
+        container = sender(host, public_key)
+        with self._started(f"{self._prefix}-{suffix}", node_id, container, self._networks):
+            yield task, {helper.KEY_VARIABLE: secret_key}
 
     def _node_of(self, owner: Service) -> str:
         """Return the ID of the node on which a component has last run. Raises `BackupError`."""
@@ -184,6 +213,24 @@ def _template(service: Service) -> TaskTemplate:
 def _helper(*arguments: str) -> list[str]:
     source = inspect.getsource(job_snapshot) + inspect.getsource(helper)
     return ["python3", "-c", source, *arguments]
+
+
+def copy_command(key: str, *arguments: str) -> list[str]:
+    """Return the command that runs `copy_program` with a key for its channel."""
+    # The helper's own entry point ignores these arguments.
+    source = "".join(map(inspect.getsource, (helper, packing, unpacking, copy_program)))
+    # A key may contain `{{`, which the swarm would expand in a variable.
+    return ["env", f"{helper.KEY_VARIABLE}={key}", "python3", "-c", source, *arguments]
+
+
+def copier(component: ContainerSpec, key: str, *arguments: str) -> ContainerSpec:
+    """Return a container with a component's image that runs `copy_program`, without its mounts."""
+    return temporary_service.container_like(component) | {
+        "Command": copy_command(key, *arguments),
+        "User": "0",
+        "CapabilityAdd": [f"CAP_{name}" for name in _CAPABILITIES],
+        "ReadOnly": False,  # for its temporary files
+    }
 
 
 def _sender(owner: Service, component: str, host: str, public_key: str) -> ContainerSpec:

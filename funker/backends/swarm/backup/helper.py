@@ -15,9 +15,10 @@ So it imports nothing from Funker at run time: the source of `job_snapshot` is p
 import contextlib
 import io
 import os
+import shutil
 import sys
 import tarfile
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any
 
@@ -123,26 +124,52 @@ def upload(host: str, write: Callable[[IO[bytes]], None]) -> None:
         write(output)
         output.flush()
     except Exception as error:  # noqa: BLE001 - the receiver reports it
-        channel.send(b"error", str(error).encode())
+        channel.send(b"error", str(error).encode(errors="replace"))
     else:
         channel.send(b"end")
 
 
-def receive(output: IO[bytes]) -> None:
+class _Download(io.RawIOBase):
+    """Reads what an `_Upload` sends. Exits with the sender's error."""
+
+    def __init__(self, socket: "zmq.Socket[bytes]") -> None:
+        self._socket = socket
+        self._unread = memoryview(b"")
+        self._has_ended = False
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        while not (self._unread or self._has_ended):
+            if not self._socket.poll(_TIMEOUT_MS):
+                sys.exit("its node has stopped sending")
+            kind, content = self._socket.recv_multipart()
+            self._socket.send(b"")
+            if kind == b"error":
+                sys.exit(content.decode())
+            self._unread, self._has_ended = memoryview(content), kind == b"end"
+        count = min(len(buffer), len(self._unread))
+        buffer[:count], self._unread = self._unread[:count], self._unread[count:]
+        return count
+
+
+@contextlib.contextmanager
+def download() -> Iterator[IO[bytes]]:
+    """Yield what a sender sends."""
     with _new_context() as context, context.socket(zmq.REP) as socket:
         socket.curve_server = True
         socket.curve_secretkey = os.environ[KEY_VARIABLE].encode()
         socket.linger = 1000
         socket.bind(f"tcp://*:{_PORT}")
-        while socket.poll(_TIMEOUT_MS):
-            kind, content = socket.recv_multipart()
-            socket.send(b"")
-            if kind == b"end":
-                return
-            if kind == b"error":
-                sys.exit(content.decode())
-            output.write(content)
-    sys.exit("its node has stopped sending")
+        stream = io.BufferedReader(_Download(socket), _CHUNK_BYTES)
+        yield stream
+        stream.read()  # acknowledges the sender's last message
+
+
+def receive(output: IO[bytes]) -> None:
+    with download() as stream:
+        shutil.copyfileobj(stream, output, _CHUNK_BYTES)
 
 
 if __name__ == "__main__":

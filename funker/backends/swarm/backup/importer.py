@@ -45,6 +45,7 @@ from funker.backup.archive_format import parse
 from funker.backup.errors import BadArchive
 from funker.backup.reader import Archive, Member
 from funker.backup.restore_state import RestoreMarker, needs_import
+from funker.backup.volumes.members import is_volume
 from funker.progress_log import report_progress
 
 _CLEANUP_HINT = (
@@ -80,7 +81,8 @@ def import_archive(engine: Engine, archive: Archive, overrides: Mapping[str, str
         _create_networks(engine, networks, subnets, int(overrides.get("FUNKER_MTU", 0)))
         _import_members(engine, state, members)
         image_ids = image_files.loaded_ids(engine, state.images)
-        relocation = Relocation(state, engine.api.nodes(), local_node, image_ids)
+        saved = [volume.name for volume in archive.info.summary.volumes]
+        relocation = Relocation(state, engine.api.nodes(), local_node, image_ids, saved)
         _create_missing(engine, "configs", map(relocation.config, state.configs))
         settings = relocation.settings()
         gateway = relocation.gateway(_network_ids(engine))
@@ -187,7 +189,8 @@ def _create_networks(
 def _import_members(engine: Engine, state: SwarmState, members: Iterator[Member]) -> None:
     """Import the secrets, volumes and images. The members of each are adjacent."""
     volume_groups = {f"{swarm_state.VOLUMES}/{component}": component for component in state.volumes}
-    for group, grouped in itertools.groupby(members, _group):
+    own = (member for member in members if not is_volume(member))  # those need the controller
+    for group, grouped in itertools.groupby(own, _group):
         if group == swarm_state.SECRETS:
             report_progress("restoring the secrets")
             contents = {member.name.partition("/")[2]: member.read() for member in grouped}

@@ -10,7 +10,7 @@ import base64
 import copy
 import json
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Any, cast
 
 from funker.backends.labelled_store import ALERTS_LABEL
@@ -20,7 +20,7 @@ from funker.backends.swarm.services.exclusion_label import home_constraints, set
 from funker.backends.swarm.services.network import DEFAULT_MTU
 from funker.backends.swarm.services.placement import eligible_nodes, hostname
 from funker.backends.swarm.services.service_reader import constraints_of, desired_replicas
-from funker.backends.swarm.volumes.rule import Homes
+from funker.backends.swarm.volumes.rule import Homes, governed_mounts
 from funker.notifications import stored_state
 
 _NODE_CONSTRAINT = "node.id=="
@@ -35,7 +35,9 @@ class Relocation:
         nodes: Sequence[Node],
         local_node: Node,
         image_ids: Mapping[str, str],
+        saved_volumes: Collection[str] = (),
     ) -> None:
+        self._saved_volumes = saved_volumes
         self._state = state
         self._nodes = nodes
         self._local_node = local_node
@@ -73,10 +75,10 @@ class Relocation:
         if image.startswith("sha256:") or image in self._state.images:
             self._pin_to_local_node(spec)
         set_home_constraints(spec, homes)
-        if homes:
+        if homes and not governed_mounts(spec).keys() <= {*self._saved_volumes}:
             self.warnings.append(
-                f"{spec['Name']} waits unless its node still has its volumes. After you have "
-                "restored their files, run `funker volume home NAME NODE`"
+                f"{spec['Name']} waits unless its node still has the data that the archive lacks. "
+                "After you have restored that, run `funker volume home NAME NODE`"
             )
         if not eligible_nodes({}, Homes(nodes=self._nodes).allowed(spec)):
             requirements = " and ".join(constraints_of(spec)) or "its platform"

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import base64
 import json
-from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping
 from typing import Annotated, Any
 
 from pydantic import AfterValidator, BaseModel
@@ -17,7 +17,6 @@ from funker.backends.installation_format import FIRST_FORMAT
 from funker.backends.labelled_store import VERSION_LABEL
 from funker.backends.swarm.engine.objects import Service
 from funker.backends.swarm.services import service_reader
-from funker.backends.swarm.services.service_reader import container_of
 
 #: The name of the member with the `SwarmState`. It precedes all others.
 STATE_MEMBER = "swarm.json"
@@ -104,12 +103,3 @@ def version_specs(configs: Iterable[Mapping[str, Any]]) -> Iterator[dict[str, An
 def names_in_versions(versions: Iterable[Mapping[str, Any]], field: str, key: str) -> set[str]:
     """Return the names of the versions' `secrets`, `configs` or `networks`."""
     return {entry[key] for version in versions for entry in version.get(field) or ()}
-
-
-def omitted_mounts(functions: Sequence[Service]) -> Iterator[str]:
-    """Describe the functions' volumes and host paths, whose data a backup leaves out."""
-    for service in functions:
-        for mount in container_of(service).get("Mounts") or ():
-            kind = {"volume": "volume", "bind": "host path"}.get(mount.get("Type", ""))
-            if kind and mount.get("Source"):
-                yield f"the {kind} {mount['Source']} of {service['Spec']['Name']}"

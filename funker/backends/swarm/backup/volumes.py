@@ -16,7 +16,7 @@ from funker.backup.reader import Member
 #: The name of the container, and of its empty image.
 _NAME = "funker-restore"
 #: The user and group that own a component's files, as in the stack files. The default is root.
-_OWNERS = {"jobs": 10001}
+OWNERS = {"jobs": 10001}
 _END_OF_TAR = bytes(2 * tarfile.BLOCKSIZE)
 
 
@@ -54,7 +54,7 @@ def _tar(component: str, files: Iterable[tuple[str, Member]]) -> Iterator[bytes]
 
     def header(path: PurePosixPath, size: int | None = None) -> bytes:
         entry = tarfile.TarInfo(str(component / path))
-        entry.uid = entry.gid = _OWNERS.get(component, 0)
+        entry.uid = entry.gid = OWNERS.get(component, 0)
         entry.type = tarfile.DIRTYPE if size is None else tarfile.REGTYPE
         entry.mode = 0o700 if size is None else 0o600
         entry.size = size or 0

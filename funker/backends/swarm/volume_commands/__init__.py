@@ -3,8 +3,8 @@
 listing       `ls`
 home          `home`
 move          `move`
+restore       `funker restore --volume` and `--jobs`
 lookup        finds users and nodes
 switch        stops the users, and changes the home
-transfer      copies volumes between two nodes
-copy_program  runs on both of these nodes
+transfer      copies volumes to a node
 """

@@ -6,7 +6,9 @@ from collections.abc import Sequence
 
 from funker.backends.errors import (
     NoNodeFits,
+    VolumeUnavailable,
 )
+from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import MountSpec, Node, Service
 from funker.backends.swarm.services.components import HOLDER_LABEL, component_of
 from funker.backends.swarm.services.network import STACK
@@ -16,9 +18,11 @@ from funker.backends.swarm.services.placement import (
     require_available,
 )
 from funker.backends.swarm.services.service_reader import (
+    desired_replicas,
     labels_of,
     stack_of,
 )
+from funker.backends.swarm.temporary_service import runs_once
 from funker.backends.swarm.volumes.record import key_of
 from funker.backends.swarm.volumes.rule import Homes, local_mounts, user_of
 
@@ -56,3 +60,11 @@ def named_node(homes: Homes, name: str) -> Node:
         raise NoNodeFits(f"the swarm has {problem} {name}", hint=hint)
     require_available(named[0])
     return named[0]
+
+
+def require_stoppable(engine: Engine, user: Service) -> None:
+    if runs_once(engine, user) or desired_replicas(user["Spec"]) is None:
+        raise VolumeUnavailable(
+            f"{user['Spec']['Name']} uses the volume, and can't be stopped",
+            hint="Wait until it has ended, or remove it.",
+        )

@@ -36,13 +36,13 @@ from funker.backends.swarm.services.service_reader import (
     is_function,
 )
 from funker.backends.swarm.services.tasks import TaskWatch
-from funker.backends.swarm.temporary_service import runs_once
 from funker.backends.swarm.volume_commands import transfer
 from funker.backends.swarm.volume_commands.lookup import (
     mount_of,
     mounting,
     named_node,
     operation_names,
+    require_stoppable,
 )
 from funker.backends.swarm.volume_commands.switch import switching
 from funker.backends.swarm.volumes import holder, store
@@ -78,10 +78,15 @@ def move(
         if not plan.records:
             return []
         origin = _origin(plan)
-        copier = transfer.Transfer(engine, plan.mounts, origin, destination)
+        copier = transfer.Transfer(engine)
         for user in plan.users:
             _require_able_to_follow(engine, plan, user, destination)
         _require_free(engine, plan, origin, destination, replace=replace)
+        size, there = (
+            copier.measure(plan.mounts, origin).used,
+            copier.measure(plan.mounts, destination),
+        )
+        there.require(size - there.used, destination)
         sources = [record.source for record in plan.records]
         with switching(engine, operations, sources, destination, plan.users) as record:
             try:
@@ -89,7 +94,7 @@ def move(
                 require_available(engine.api.inspect_node(origin["ID"]))
                 for each in sources:
                     _mark_incomplete(engine, each, destination)
-                copier.copy(record.key, on_progress)
+                copier.copy(record.key, plan.mounts, origin, destination, on_progress)
             except BackendError as error:
                 error.add_hint(f"The home is still {hostname(origin)}.")
                 raise
@@ -155,9 +160,7 @@ def _origin(plan: _Plan) -> Node:
 
 def _require_able_to_follow(engine: Engine, plan: _Plan, user: Service, destination: Node) -> None:
     spec, name, node = user["Spec"], user["Spec"]["Name"], hostname(destination)
-    if runs_once(engine, user) or desired_replicas(spec) is None:
-        hint = "Wait until it has ended, or remove it."
-        raise VolumeUnavailable(f"{name} uses the volume, and can't be stopped", hint=hint)
+    require_stoppable(engine, user)
     needed = {constraint_for(record.key) for record in plan.homes.records_of(spec)}
     if not component_of(user) and (missing := needed - home_constraints(spec)):
         raise VolumeUnavailable(

@@ -1,19 +1,22 @@
-"""Copies volumes between two nodes, through a temporary service on each, and verifies the copy."""
+"""Copies volumes to a node, through temporary services that run `backup.copy_program`."""
 
 from __future__ import annotations
 
-import inspect
+import contextlib
 import json
 import time
-from collections.abc import Callable, Sequence
-from typing import Any
+from collections.abc import Callable, Iterable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any, NamedTuple
 
 import zmq
 
 from funker.backends.errors import NoController, VolumeUnavailable
-from funker.backends.swarm.backup import helper
+from funker.backends.swarm.backup import copy_program
+from funker.backends.swarm.backup.extraction import copier, copy_command
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import ContainerSpec, MountSpec, Node, Service, Task
+from funker.backends.swarm.relay.process import AttachedStream
 from funker.backends.swarm.services import components, logs
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.log_rotation import LOG_DRIVER
@@ -34,43 +37,71 @@ from funker.backends.swarm.temporary_service import (
     poll_tasks,
     single_task_spec,
 )
-from funker.backends.swarm.volume_commands import copy_program
 from funker.backends.swarm.volumes import holder
 from funker.backends.swarm.volumes.store import MOVE_LABEL
+from funker.backends.swarm.volumes.survey import run_job
 from funker.progress_log import report_progress
 
-#: What root needs to read any file, and to create one with any owner, mode and attributes.
-_CAPABILITIES = ("CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "MKNOD", "SETFCAP")
-_ERROR_LINES = 5
+_ERROR_LINES = 3
+#: Stays free, because a full disk would harm everything else on the destination.
+_RESERVE_BYTES = 256 * 2**20
+#: Ends the name of each service that writes.
+_RECEIVER = "unpack"
+
+
+class Usage(NamedTuple):
+    """The bytes that volumes use on a node, and those that are free beside them."""
+
+    used: int
+    free: int
+    has_files: bool
+
+    def require(self, needed: int, node: Node) -> None:
+        if (missing := needed + _RESERVE_BYTES - self.free) > 0:
+            problem = f"{hostname(node)} needs {missing // 2**20 + 1} MiB more free disk space"
+            raise VolumeUnavailable(problem, hint="Nothing was changed.")
 
 
 class Transfer:
-    def __init__(
-        self, engine: Engine, mounts: Sequence[MountSpec], origin: Node, destination: Node
-    ) -> None:
+    """The caller calls `remove_services` in any case. `key` is that of its `Move` record."""
+
+    def __init__(self, engine: Engine) -> None:
         """Raises `NoController`, because the services use its image and its network."""
         if (anchor := components.services_by_component(engine).get("anchor")) is None:
-            raise NoController("a move needs the controller", hint="Start it with `funker up`.")
+            raise NoController("this needs the controller", hint="Start it with `funker up`.")
         self._engine = engine
-        self._anchor = anchor
-        self._mounts = mounts
-        self._origin = origin
-        self._destination = destination
+        self._template = container_of(anchor)
 
-    def copy(self, move_key: str, on_progress: Callable[[int, int], None]) -> None:
-        """Replace the destination's files. The caller calls `remove_services` in any case."""
-        names = ", ".join(mount["Source"] for mount in self._mounts)
-        report_progress(f"copying {names} to {hostname(self._destination)}")
-        public_key, secret_key = (key.decode() for key in zmq.curve_keypair())
-        receiver, task = self._start(move_key, self._destination, secret_key, "unpack")
-        (address,) = addresses_of(task, [NETWORK])
-        while (free := self._status(receiver, self._destination).get("free")) is None:
-            time.sleep(POLL_INTERVAL_S)
-        sender, _ = self._start(move_key, self._origin, public_key, "pack", address, str(free))
+    def measure(self, mounts: Sequence[MountSpec], node: Node) -> Usage:
+        """Creates the volumes if the node lacks them."""
+        container = copier(self._template, "", "measure")
+        container["Mounts"] = [*map(holder.mounted, mounts)]
+        output = run_job(self._engine, container, [node]).get(node["ID"])
+        if not (output and output.last_line.startswith("{")):
+            reason = (output and (output.last_line or output.error)) or "it doesn't respond"
+            raise VolumeUnavailable(f"can't check the disk of {hostname(node)}: {reason}")
+        return Usage(**json.loads(output.last_line))
+
+    def copy(
+        self,
+        key: str,
+        mounts: Sequence[MountSpec],
+        origin: Node,
+        destination: Node,
+        on_progress: Callable[[int, int], None],
+    ) -> None:
+        """Replace the destination's files with the origin's, and verify the copy."""
+        names = ", ".join(mount["Source"] for mount in mounts)
+        report_progress(f"copying {names} to {hostname(destination)}")
+        writable = [holder.mounted(mount, read_only=False) for mount in mounts]
+        receiver, address, public_key = self._receiver(key, destination, "unpack", writable)
+        container = copier(self._template, public_key, "pack", address)
+        container["Mounts"] = [*map(holder.mounted, mounts)]
+        sender, _ = self._start(key, "pack", origin, container)
         is_verifying = False
         while True:
-            received = self._status(receiver, self._destination)
-            sent = self._status(sender, self._origin)
+            received = self._status(receiver, destination)
+            sent = self._status(sender, origin)
             if "done" in sent:
                 on_progress(sent["done"], sent["total"])
             if "digest" in received and not is_verifying:
@@ -86,27 +117,56 @@ class Transfer:
                 "extended attributes.",
             )
 
-    def _start(self, move_key: str, node: Node, key: str, *arguments: str) -> tuple[Service, Task]:
-        source = inspect.getsource(helper) + inspect.getsource(copy_program)
-        container: ContainerSpec = {
-            **container_like(container_of(self._anchor)),
-            # A key may contain `{{`, which the swarm would expand in a variable.
-            "Command": ["env", f"{helper.KEY_VARIABLE}={key}", "python3", "-c", source, *arguments],
-            "Mounts": [holder.mounted(m, read_only=node is self._origin) for m in self._mounts],
-            "User": "0",
-            "CapabilityAdd": [f"CAP_{name}" for name in _CAPABILITIES],
-        }
+    def install(
+        self, key: str, mount: MountSpec, node: Node, stream: Iterable[bytes], *, kept: str
+    ) -> None:
+        """Replace a volume's files with a stream's. The volume `kept` gets any present ones."""
+        mounts = [holder.mounted(mount, read_only=False)]
+        if kept:
+            mounts.append({"Type": "volume", "Source": kept, "Target": str(copy_program.KEPT)})
+        receiver, address, public_key = self._receiver(key, node, "install", mounts)
+        # `exec` reaches only this node, so a service here forwards the stream.
+        api = self._engine.api
+        local_node = api.inspect_node(api.info()["Swarm"]["NodeID"])
+        idle = container_like(self._template) | {"Command": ["sleep", "infinity"]}
+        forwarder, task = self._start(key, "forward", local_node, idle)
+        container_id = task["Status"]["ContainerStatus"]["ContainerID"]
+        command = copy_command(public_key, "forward", address)
+        process = api.exec_create(container_id, command, stdin=True)
+        attached = AttachedStream(api.exec_start(process["Id"], socket=True))
+        with ThreadPoolExecutor(1) as pool, contextlib.closing(attached):
+            writing = pool.submit(_write_frames, attached, stream)
+            while not self._status(receiver, node).get("is_installed"):
+                self._status(forwarder, local_node)
+                if writing.done():
+                    writing.result()
+                time.sleep(2 * POLL_INTERVAL_S)
+        remove_services(self._engine, key)
+
+    def _receiver(
+        self, key: str, node: Node, action: str, mounts: list[MountSpec]
+    ) -> tuple[Service, str, str]:
+        """Start a receiver. Return its service, its address and its public key."""
+        public_key, secret_key = (each.decode() for each in zmq.curve_keypair())
+        container = copier(self._template, secret_key, action) | {"Mounts": mounts}
+        service, task = self._start(key, _RECEIVER, node, container)
+        (address,) = addresses_of(task, [NETWORK])
+        return service, address, public_key
+
+    def _start(
+        self, key: str, role: str, node: Node, container: ContainerSpec
+    ) -> tuple[Service, Task]:
         spec = single_task_spec(
-            f"funker-move-{move_key}-{arguments[0]}",
+            f"funker-move-{key}-{role}",
             ContainerSpec=container,
             Placement={"Constraints": [f"node.id=={node['ID']}"]},
             Networks=[{"Target": NETWORK}],
             Resources=ONE_OFF_RESOURCES,
             LogDriver=LOG_DRIVER,
         )
-        spec["Labels"][MOVE_LABEL] = move_key
+        spec["Labels"][MOVE_LABEL] = key
         # A command that was suspended must not empty a volume that has become a home since.
-        service = Services(self._engine).create_for(f"volume.{move_key}", spec)
+        service = Services(self._engine).create_for(f"volume.{key}", spec)
 
         def has_begun(tasks: Sequence[Task]) -> bool:
             return any(state_of(t) in ("running", *TERMINAL_STATES) or error_of(t) for t in tasks)
@@ -122,14 +182,20 @@ class Transfer:
         has_log = state in ("running", "failed")
         lines = logs.tail(self._engine, service, _ERROR_LINES).splitlines() if has_log else []
         if state != "running":
-            errors = "; ".join(line for line in lines if not line.startswith("{"))
-            reason = errors or error_of(task) or "the node is unavailable"
+            errors = [line for line in lines if not line.startswith("{")]
+            reason = errors[-1] if errors else error_of(task) or "the node is unavailable"
             raise VolumeUnavailable(f"the copy has failed on {hostname(node)}: {reason}")
         return dict(json.loads(next((x for x in reversed(lines) if x.startswith("{")), "{}")))
 
 
-def remove_services(engine: Engine, move_key: str) -> None:
-    """Remove the services of a move, and wait until none can write any more."""
-    for service in engine.api.services(filters={"label": f"{MOVE_LABEL}={move_key}"}):
-        is_receiver = service["Spec"]["Name"].endswith("-unpack")
+def _write_frames(attached: AttachedStream, stream: Iterable[bytes]) -> None:
+    for chunk in filter(None, stream):
+        attached.write(len(chunk).to_bytes(copy_program.FRAME_HEADER_BYTES) + chunk)
+    attached.write(bytes(copy_program.FRAME_HEADER_BYTES))
+
+
+def remove_services(engine: Engine, key: str) -> None:
+    """Remove the services of a move or a restore, and wait until none can write any more."""
+    for service in engine.api.services(filters={"label": f"{MOVE_LABEL}={key}"}):
+        is_receiver = service["Spec"]["Name"].endswith(f"-{_RECEIVER}")
         Services(engine).remove(service, wait=is_receiver, quietly=True)

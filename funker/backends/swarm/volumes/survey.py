@@ -48,6 +48,12 @@ while api.containers(all=True, filters=json.loads(sys.argv[1])):
     time.sleep(0.1)
 print("end")
 """
+#: Prints the size of each volume, in bytes.
+_SIZES = """
+import docker, json
+volumes = docker.from_env().api.df()["Volumes"] or ()
+print(json.dumps({each["Name"]: max(0, each["UsageData"]["Size"]) for each in volumes}))
+"""
 #: Reports nothing in an image without a suitable `find`. An unreadable directory counts as data.
 _LOOK = """
 find /volumes -quit || exit
@@ -112,6 +118,12 @@ class Survey:
         outputs = self._ask_engines(nodes, _AWAIT_REMOVAL, json.dumps(filters))
         return {node_id for node_id, output in outputs.items() if output.last_line == "end"}
 
+    def sizes(self) -> dict[str, dict[str, int]]:
+        """Return the bytes in each volume, by node ID and name."""
+        outputs = self._ask_engines(self._engine.api.nodes(), _SIZES)
+        lines = {node_id: output.last_line for node_id, output in outputs.items()}
+        return {node_id: json.loads(text) for node_id, text in lines.items() if text[:1] == "{"}
+
     def content(self, mount: MountSpec, nodes: Sequence[Node]) -> dict[str, Content]:
         """Return what each node has, by its ID. Creates the volume only on a single given node."""
         image = container_of(self._reconciler)["Image"] if self._reconciler else self._image
@@ -134,7 +146,7 @@ class Survey:
             found = {node["ID"]: "files" if node in having else "missing" for node in listed}
             groups = [[node] for node in (having if listed or len(nodes) > 1 else nodes)]
         for group in groups if image else ():
-            outputs = self._run(job, group)
+            outputs = run_job(self._engine, job, group)
             for node in group:
                 output = outputs.get(node["ID"], NodeOutput())
                 if output.last_line.startswith("content:"):
@@ -155,16 +167,18 @@ class Survey:
             return {}
         template = container_of(self._reconciler)
         job: ContainerSpec = {"Command": ["python3", "-c", *program], "Mounts": template["Mounts"]}
-        return self._run(container_like(template) | job, nodes)
+        return run_job(self._engine, container_like(template) | job, nodes)
 
-    def _run(self, container: ContainerSpec, nodes: Sequence[Node]) -> dict[str, NodeOutput]:
-        if not (nodes := eligible_nodes({}, nodes)):
-            return {}
-        name = f"{node_jobs.NAME}-{_JOB_KIND}-{secrets.token_hex(4)}"
-        labels = {STACK_LABEL: STACK, node_jobs.LABEL: _JOB_KIND}
-        return output_of_nodes(
-            self._engine, name, container, nodes, labels=labels, timeout_s=_TIMEOUT_S
-        )
+
+def run_job(
+    engine: Engine, container: ContainerSpec, nodes: Sequence[Node]
+) -> dict[str, NodeOutput]:
+    """Run a container once on each available one of these nodes. Return its output by node ID."""
+    if not (nodes := eligible_nodes({}, nodes)):
+        return {}
+    name = f"{node_jobs.NAME}-{_JOB_KIND}-{secrets.token_hex(4)}"
+    labels = {STACK_LABEL: STACK, node_jobs.LABEL: _JOB_KIND}
+    return output_of_nodes(engine, name, container, nodes, labels=labels, timeout_s=_TIMEOUT_S)
 
 
 def remove_abandoned(engine: Engine) -> None:

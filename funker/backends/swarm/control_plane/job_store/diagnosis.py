@@ -46,7 +46,7 @@ def diagnose(
     if _has_no_store(tasks[-2:], now):
         return ControllerFailed(
             f"the jobs are missing: their store on {names} is deleted or empty",
-            hint="Restore the disk, or a copy of jobs.db. To start without the old jobs: "
+            hint="`funker restore --jobs` brings back those of a backup. To start without them: "
             "`funker up --new-jobs`.",
         )
     if is_running:
