@@ -336,6 +336,12 @@ def is_final_status(status: int) -> bool:
     return status in CALLER_STATUSES and status not in RETRIED_CALLER_STATUSES
 
 
+def is_interrupted(error: BaseException) -> bool:
+    """Whether a call has ended without a word from its handler, which may have had its effect."""
+    kinds = (FunctionTimeout, FunctionCrashed, ReplicaLost, DeadlineExceeded, RouterUnavailable)
+    return isinstance(error, kinds) and not error.retry_safe
+
+
 def call_error(code: str, message: str, **details: Any) -> CallError:
     """Build the exception for the fields of an ERROR message.
 

@@ -71,6 +71,34 @@ export default async ({ledger}, {step, sleep}) => {
   return 'returned'
 }
 """
+INTERRUPTED = """
+import os, time
+def handle(ledger, how):
+    with open(ledger, "a") as file:
+        print("charged", file=file)
+    time.sleep(60) if how == "timeout" else os._exit(1)
+"""
+BUYER = """
+import funker
+def handle(way, **charge):
+    funker.step("begin", int)
+    if way == "call":
+        return funker.call("charge", **charge)
+    try:
+        if way == "step":
+            funker.step(funker.Step("charge", retries=2), funker.call, "charge", **charge)
+        else:
+            funker.start_child("charge", "charge", **charge).result()
+    except funker.StepFailed as error:
+        return error.may_have_run
+"""
+LONG_INTEGERS = """
+export default async (_, {step, waitFor, startChild}) => {
+  const own = await step('own', () => 1e18)
+  const child = await (await startChild('child', 'long-id', {})).result()
+  return [typeof own, child, await waitFor('paid', {within: '1h'})]
+}
+"""
 PROCESS = ("--isolation", "process", "--replicas", "1")
 
 
@@ -155,3 +183,37 @@ def test_javascript_waits_for_the_steps_that_its_handler_has_not(platform, ledge
     platform.funker.ok("deploy", source, "--isolation", isolation, "--replicas", "1")
     assert funker.submit(isolation, ledger=str(ledger)).result(RESULT_TIMEOUT_S) == "returned"
     assert lines(ledger) == dict.fromkeys(["a first", "a second", "b first", "b second"], 1)
+
+
+@pytest.fixture(scope="module")
+def buyer(platform, tmp_path_factory):
+    options = ("--timeout", "2s", "--writable", tmp_path_factory.getbasetemp())
+    platform.funker.ok("deploy", platform.write(INTERRUPTED, "charge"), *PROCESS, *options)
+    platform.funker.ok("deploy", platform.write(BUYER, "buyer"), *PROCESS)
+    return funker.function("buyer")
+
+
+@pytest.mark.parametrize("how", ["timeout", "crash"])
+@pytest.mark.parametrize("way", ["call", "step", "child"])
+def test_an_interrupted_call_may_have_run_and_is_not_repeated(platform, buyer, ledger, way, how):
+    job = buyer.submit(ledger=str(ledger), way=way, how=how)
+    if way == "call":
+        with pytest.raises(funker.FunctionError):
+            job.result(RESULT_TIMEOUT_S)
+        assert platform.funker("jobs", "retry", "--function", "buyer").stdout == "0\n"
+    else:
+        assert job.result(RESULT_TIMEOUT_S) is True
+    assert lines(ledger) == {"charged": 1}
+
+
+def test_javascript_gets_long_integers_of_signals_and_children_as_strings(platform):
+    long_id = 1234567890123456789
+    child = platform.write(f"def handle(): return {long_id}", "long-id")
+    (source := platform.sources / "long").mkdir()
+    (source / "handler.mjs").write_text(LONG_INTEGERS)
+    for each in (child, source):
+        platform.funker.ok("deploy", each, "--isolation", "none", "--replicas", "1")
+    job = funker.submit("long")
+    until(lambda: job.status()["awaits"], "the wait")
+    job.signal("paid", long_id)
+    assert job.result(RESULT_TIMEOUT_S) == ["number", str(long_id), str(long_id)]

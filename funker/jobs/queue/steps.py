@@ -38,7 +38,7 @@ from funker.jobs.queue.children import child_waits, result_sizes
 from funker.jobs.queue.retries import INITIAL_BACKOFF_S, NO_STEPS, Progress
 from funker.jobs.queue.step_rows import FINAL_STEP_STATES, Step, of_job
 from funker.jobs.queue.store import FINAL, RESULT_TOO_LARGE, Job, State, Store, Transition
-from funker.protocol.errors import FunctionError, FunkerError, PayloadTooLarge
+from funker.protocol.errors import FunctionError, FunkerError, PayloadTooLarge, is_interrupted
 from funker.protocol.messages import JSON, PAUSE, RESUME_NOW, Error, Result
 from funker.protocol.retry_policy import BACKOFF_MAX_S, CallPolicy, backoff_delay
 from funker.spec.parse.values import MAX_WAIT_S, SpecError, parse_duration
@@ -154,7 +154,9 @@ def _with_child_outcome(store: Store, step: Step) -> Step:
         failure["status"] = str(error.status)
         if response := error.exception().response:
             failure["response"] = failed_responses.response_to_text(response)
-    if child.state == State.LOST or error.exception_type == RESULT_TOO_LARGE:
+    has_run = error.exception_type == RESULT_TOO_LARGE
+    was_interrupted = child.started_at is not None and is_interrupted(error.exception())
+    if child.state == State.LOST or has_run or was_interrupted:
         failure["is_lost"] = True
     return _failed(step._replace(until=child.ended_at), failure)
 
@@ -244,7 +246,8 @@ def fail(
     """Record a running step's error. The step is retried after a backoff, or marked dead.
 
     With `has_run` in the failure, only the result was lost, and the step stays `running`. With
-    `timed_out`, the step may have had its effect, so it is retried only if it is idempotent.
+    `timed_out`, the step or its call was interrupted and may have had its effect, so the step is
+    retried only if it is idempotent.
     """
     if (stored := step_rows.find(store, job.id, name)) is None:
         raise SpecError("name", f"the step {name!r} hasn't begun")

@@ -289,7 +289,9 @@ def test_a_signal_with_a_typo_in_its_name_or_value_says_so(machine, funker):
     until(lambda: "waiting" in funker("jobs", "steps", job).stdout)
     misnamed = funker("jobs", "signal", job, "approve", "true").stderr
     assert "the job is waiting for 'approved', not for 'approve'\nSent" in misnamed
-    assert 'gets the string "False"' in funker("jobs", "signal", job, "approved", "False").stderr
+    misspelled = funker("jobs", "signal", job, "approved", "False")
+    assert (misspelled.code, 'gets the string "False"' in misspelled.stderr) == (2, True)
+    assert "Sent" in funker("jobs", "signal", job, "approved", "false").stderr
 
 
 def test_the_commands_for_jobs_say_that_they_have_done_nothing(machine, funker):

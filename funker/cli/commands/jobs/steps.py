@@ -73,8 +73,8 @@ def signal(
 ) -> None:
     """Send a signal to a waiting job.
 
-    The job's `wait_for(NAME)` returns VALUE. Only the first signal for each name counts, so on a
-    terminal the command asks before it sends one that looks like a mistake.
+    The job's `wait_for(NAME)` returns VALUE. Only the first signal for each name counts, so the
+    command asks before it sends one that looks like a mistake.
     """
     from funker.client.jobs import Job
 
@@ -82,6 +82,8 @@ def signal(
     job_id = resolve_job_id(ctx, router, id, to_change=True)
     job = find_job(ctx, router, job_id)  # None if the key may only send signals
     doubts = [*_value_doubts(value)]
+    # A script may signal before the job waits, but a misspelled `false` would count as true.
+    needs_consent = bool(doubts) or output.can_ask()
     if job and job["state"] not in ("done", "cancelled"):  # these refuse the signal
         if job.get("awaits") != name:
             job_steps = Job(job_id, ask=lambda request: send_request(ctx, router, request)).steps()
@@ -94,7 +96,7 @@ def signal(
     label = job_label(job) if job else f"the job {job_id}"
     for doubt in doubts:
         output.warn(doubt)
-    if doubts and output.can_ask():
+    if doubts and needs_consent:
         output.confirm(f"Send {name} to {label} anyway", yes=yes)
 
     result = send_request(ctx, router, jobs_api.signal(job_id, name, content_type, body))

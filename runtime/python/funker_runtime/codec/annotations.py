@@ -56,9 +56,10 @@ def plain_type(annotation: Any) -> PlainType | None:
     arguments = [*map(plain_type, typing.get_args(required[0])), None, None]
     if cls is dict:
         return PlainType(dict, arguments[1], arguments[0], is_optional)
+    if cls is tuple and typing.get_args(required[0])[1:] != (...,):
+        return PlainType(tuple, is_optional=is_optional, positions=tuple(arguments[:-2]))
     if cls in COLLECTIONS:
-        is_uniform = cls is not tuple or typing.get_args(required[0])[1:] == (...,)
-        return PlainType(cls, arguments[0] if is_uniform else None, is_optional=is_optional)
+        return PlainType(cls, arguments[0], is_optional=is_optional)
     is_scalar = f"{cls.__module__}.{cls.__name__}" in SCALARS
     return PlainType(cls, is_optional=is_optional) if is_scalar else None
 

@@ -36,17 +36,22 @@ class PlainType(NamedTuple):
     items: PlainType | None = None
     keys: PlainType | None = None
     is_optional: bool = False
+    #: The type of each item of a tuple with a fixed length.
+    positions: tuple[PlainType | None, ...] = ()
 
     def convert(self, name: str, value: Any) -> Any:
         """Return the argument `name`. Raises `InvalidArguments`, which quotes no value."""
         cls = self.cls
-        if (type(value) is cls and not (self.items or self.keys)) or (
+        if (type(value) is cls and not (self.items or self.keys or self.positions)) or (
             value is None and self.is_optional
         ):
             return value
         try:
             if cls is dict and isinstance(value, dict):
                 return self._dict(name, value)
+            if self.positions and isinstance(value, COLLECTIONS):
+                pairs = enumerate(zip(self.positions, value, strict=True))
+                return tuple(_converted(plain, f"{name}[{i}]", item) for i, (plain, item) in pairs)
             if cls in COLLECTIONS and isinstance(value, COLLECTIONS):
                 return cls(_converted(self.items, f"each item of {name}", item) for item in value)
             if cls is not dict and cls not in COLLECTIONS:
@@ -54,6 +59,8 @@ class PlainType(NamedTuple):
         except (ValueError, TypeError, OverflowError):
             pass
         default = "an object with distinct keys" if cls is dict else "a list"
+        if self.positions:
+            default = f"a list of {len(self.positions)} items"
         expected = SCALARS.get(f"{cls.__module__}.{cls.__name__}", default)
         raise InvalidArguments(f"invalid arguments: {name} must be {expected}")
 
@@ -90,6 +97,8 @@ def _scalar(cls: type, value: Any) -> Any:
         return _BOOLEANS[text.lower()]
     if cls is int:
         is_whole = isinstance(value, float) and value.is_integer()
+        if is_whole and abs(value) >= 2**53:  # reading its JSON may have rounded it
+            raise ValueError
         return int(value) if is_whole else int(re.sub(r"\.0+$", "", text))
     if cls is float:  # an integer is a valid `float`, and so stays as it was sent
         return int(text) if re.fullmatch(r"0|-?[1-9]\d*", text) else float(text)

@@ -6,14 +6,13 @@ import path from 'node:path'
 import {pathToFileURL} from 'node:url'
 
 import {HandlerError, ResultError, SOURCE_LOCATION, ValueError} from './errors.mjs'
-import {sendable} from './values.mjs'
+import {parse, sendable} from './values.mjs'
 
 const JSON_TYPE = 'application/json'
 const TEXT_TYPE = 'text/plain; charset=utf-8'
 const BYTES_TYPE = 'application/octet-stream'
 const PAUSE_TYPE = 'text/vnd.funker.pause'
 const WORKFLOW_FUNCTIONS = ['step', 'sleep', 'waitFor', 'startChild', 'startChildren']
-const STRING_OR_LONG = /"[^"\\]*(?:\\.[^"\\]*)*"|(?<![\d.eE+-])-?\d{16,}(?![\d.eE])/g
 
 /** Matches the source of a function whose first parameter is Lambda's `event`. */
 const TAKES_EVENT = /^[^(=]*\(?\s*\b_?event\b/
@@ -204,14 +203,6 @@ function argument({json, files = [], refused}, body) {
     else value[field][index] = file
   }
   return value
-}
-
-/** Parses JSON. Integers that would lose precision, such as long ids, become strings. */
-function parse(text) {
-  const value = JSON.parse(text)
-  if (!/\d{16}/.test(text)) return value
-  const isSafe = (token) => token[0] === '"' || Number.isSafeInteger(Number(token))
-  return JSON.parse(text.replace(STRING_OR_LONG, (token) => (isSafe(token) ? token : `"${token}"`)))
 }
 
 /** Returns the raw form, with its fields as properties. */

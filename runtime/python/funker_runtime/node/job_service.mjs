@@ -5,10 +5,18 @@ import {setTimeout as delay} from 'node:timers/promises'
 import {fileURLToPath} from 'node:url'
 
 import {permanentError} from './errors.mjs'
+import {parse} from './values.mjs'
 
 const FILE = fileURLToPath(import.meta.url)
 /** Delay between attempts to reach the job service. */
 const RETRY_DELAY_MS = 500
+
+/** Reads signals and the results of children like arguments. A step's numbers are JavaScript's own. */
+function parseReply(text) {
+  const reply = JSON.parse(text)
+  const exact = reply.steps && parse(text).steps
+  return exact ? {...reply, steps: reply.steps.map((entry, index) => (entry.kind === 'step' ? entry : exact[index]))} : reply
+}
 
 /** Sends a request to `funker.jobs`, and retries it until the job service responds. */
 export async function sendRequest({callId, jobId, signal}, fields) {
@@ -18,7 +26,7 @@ export async function sendRequest({callId, jobId, signal}, fields) {
   const request = {method: 'POST', headers, body: JSON.stringify({...(!fields.do.startsWith('submit') && {id: jobId}), ...fields})}
   for (;; await delay(RETRY_DELAY_MS, null, {signal})) {
     const response = await fetch(`${url}/function/funker.jobs`, request).catch(() => null)
-    const reply = await response?.json().catch(() => null)
+    const reply = await response?.text().then(parseReply).catch(() => null)
     if (reply && response.ok) return reply
     if (reply && (response.status === 500 || response.status < 429)) throw permanentError('Error', reply.message)
   }

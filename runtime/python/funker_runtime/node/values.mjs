@@ -1,4 +1,14 @@
-/** Replacers for `JSON.stringify` that refuse the values that it would silently change. */
+/** Reads and writes JSON without the silent changes of `JSON.parse` and `JSON.stringify`. */
+
+const STRING_OR_LONG = /"[^"\\]*(?:\\.[^"\\]*)*"|(?<![\d.eE+-])-?\d{16,}(?![\d.eE])/g
+
+/** Parses JSON. Integers that would lose precision, such as long ids, become strings. */
+export function parse(text) {
+  const value = JSON.parse(text)
+  if (!/\d{16}/.test(text)) return value
+  const isSafe = (token) => token[0] === '"' || Number.isSafeInteger(Number(token))
+  return JSON.parse(text.replace(STRING_OR_LONG, (token) => (isSafe(token) ? token : `"${token}"`)))
+}
 
 /**
  * For a handler's result, which any program may read. An instance of a class travels as its properties,

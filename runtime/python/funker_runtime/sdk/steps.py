@@ -29,6 +29,7 @@ from funker.protocol.errors import (
     FunctionError,
     FunkerError,
     is_final_status,
+    is_interrupted,
 )
 from funker_runtime.codec import error_report
 from funker_runtime.codec.caller_errors import as_caller_error
@@ -64,8 +65,8 @@ class StepFailed(FunctionError):
     exceeded its timeout. A failed child job raises `StepFailed`, too. `status` and `response`
     are those of the call or the `CallerError` that was the cause, or else 500 and None.
 
-    `may_have_run` is true after a timeout, and for a lost child job. The work may then have had its
-    effect, or may still be running, so don't compensate as if it had failed.
+    `may_have_run` is true if the step timed out, or if its call or child job timed out, crashed or
+    was lost. The work may then have had its effect, so don't compensate as if it had failed.
     """
 
     may_have_run = False
@@ -288,6 +289,8 @@ def _failure(error: Exception, policy: Step) -> dict[str, Any]:
         is_final = is_final or is_final_status(cause.status)
         if cause.response is not None and "http" not in failure:
             failure["response"] = failed_responses.response_to_text(cause.response)
+    if is_interrupted(error):
+        failure["timed_out"] = True
     return failure | ({"permanent": True} if is_final else {})
 
 

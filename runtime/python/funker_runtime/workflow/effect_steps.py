@@ -13,6 +13,7 @@ from typing import Any
 
 from funker.client.early_effects import Effect
 from funker.client.jobs import encoded_content
+from funker.protocol.errors import is_interrupted
 from funker.protocol.messages import BYTES, Error, Result
 from funker_runtime.workflow.replay import DIGEST_MARK, Entry, Operation
 
@@ -36,8 +37,9 @@ def operation_of(effect: Effect) -> Operation:
 def step_outcome(outcome: Result | Error) -> dict[str, Any]:
     """Return an outcome as `Run.report` takes it. A failure has its message for `outcome_of`."""
     if isinstance(outcome, Error):
-        error = json.dumps(outcome.exception().fields())
-        return {"failure": {"message": outcome.message, "error": error}}
+        error = outcome.exception()
+        failure = {"message": outcome.message, "error": json.dumps(error.fields())}
+        return {"failure": failure | {"timed_out": True} if is_interrupted(error) else failure}
     content_type = outcome.content_type
     if not (content_type.isascii() and content_type.isprintable()):
         content_type = BYTES
