@@ -18,6 +18,7 @@ from funker.backends.models import Deployment
 from funker.backends.propagation import wait_for_removal
 from funker.deploy import events
 from funker.deploy.canary_watch import watch_canaries
+from funker.deploy.copy_access import require_allow_lists
 from funker.deploy.deployed_environment import cancel_jobs
 from funker.deploy.deployer import Deployer, Plan, TakenBack
 from funker.deploy.endpoints import endpoints_of
@@ -53,6 +54,8 @@ class _Run:
 
     def run(self) -> None:
         request, deployer, project = self.request, self.deployer, self.request.project
+        if project:
+            require_allow_lists(project, request.functions, deployer.before)
         orphans = orphans_of(self.backend, request, deployer.before)
         report_orphans(request, orphans)
         to_remove = orphans.known if request.prune else []

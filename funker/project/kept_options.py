@@ -5,6 +5,7 @@ As with `kubectl apply`, a deploy changes what it names, and what its file used 
 - With a file, it keeps the items that options have set, unless the file or an option names them.
 - Without a file, it keeps all items that no option names.
 - A function stays public only if an option has made it so, or if this deploy says so.
+- What was opened without a file stays open only if the next deploy from a file says so.
 """
 
 from __future__ import annotations
@@ -23,7 +24,13 @@ from funker.spec.environments import PROJECT_LABEL
 #: deploy then closed the function, so neither keeping nor dropping that is safe to assume.
 _UNDECIDED = "public?"
 #: Precedes the key of a variable among the options, in a second entry, if `--env-file` has set it.
-FROM_ENV_FILE = "file:"
+_FROM_ENV_FILE = "file:"
+#: Likewise, if an option has opened the function in a command without a file. `funker init` may
+#: have copied it into a file since, whose owner expects that removing it there closes the function.
+_WITHOUT_FILE = "unfiled:"
+#: The prefixes of all entries for one item.
+PREFIXES = ("", _FROM_ENV_FILE, _WITHOUT_FILE)
+_OPENING_FIELDS = {*ACCESS_FIELDS} - {"allow_ips"}
 
 
 class Removals(NamedTuple):
@@ -34,7 +41,7 @@ class Removals(NamedTuple):
     env_file: Collection[str] | None = None
 
     def apply_to(self, item: Item, previous: Previous) -> bool:
-        is_replaced = self.env_file is not None and FROM_ENV_FILE + item.key in previous.options
+        is_replaced = self.env_file is not None and _FROM_ENV_FILE + item.key in previous.options
         return is_replaced or any(removal.matches(item) for removal in self.unset)
 
 
@@ -61,6 +68,8 @@ class Outcome(NamedTuple):
     options: frozenset[str] = frozenset()
     #: The items that the deploy doesn't name.
     kept: Sequence[Item] = ()
+    #: Those of them that have opened the function without a file, if this deploy has one.
+    unfiled: Sequence[Item] = ()
 
     def explain(self, error: SpecError) -> bool:
         """Return whether the error is about a kept setting, and if so add a hint to it."""
@@ -82,7 +91,7 @@ def _unrecorded_options(spec: FunctionSpec, settings: Fields) -> set[str]:
     paths = origins.recorded_flags(spec.labels)
     if paths is None and PROJECT_LABEL not in spec.labels:
         # Whatever opens the function may be from a file, whose edit has to close it.
-        return items.keys() - ({*ACCESS_FIELDS} - {"allow_ips"})
+        return items.keys() - _OPENING_FIELDS
     options = {key for key, item in items.items() if is_among(item, paths or ())}
     return {_UNDECIDED if key == "public" else key for key in options}
 
@@ -114,13 +123,16 @@ def decide(
         and not (is_among(item, named) or _is_excluded(item, named))
         and not removals.apply_to(item, previous)
     ]
-    options = {prefix + item.key for item in kept for prefix in ("", FROM_ENV_FILE)}
+    options = {prefix + item.key for item in kept for prefix in PREFIXES}
     options &= {*previous.options}
     options |= in_flags.keys() - in_file.keys()
-    options |= {f"{FROM_ENV_FILE}env.{name}" for name in removals.env_file or ()}
+    options |= {f"{_FROM_ENV_FILE}env.{name}" for name in removals.env_file or ()}
     if _UNDECIDED in previous.options and "public" not in named and Unset("public") not in unset:
         options.add(_UNDECIDED)
-    return Outcome(with_items(settings, kept), frozenset(options), kept)
+    if file is None:
+        options |= {_WITHOUT_FILE + key for key in _OPENING_FIELDS if flags.get(key)}
+    unfiled = [item for item in kept if file is not None and _WITHOUT_FILE + item.key in options]
+    return Outcome(with_items(settings, kept), frozenset(options), kept, unfiled)
 
 
 def _is_excluded(item: Item, named: Mapping[str, Item]) -> bool:
@@ -130,7 +142,13 @@ def _is_excluded(item: Item, named: Mapping[str, Item]) -> bool:
 
 
 def require_decided_access(name: str, outcome: Outcome) -> None:
-    """Raise `SpecError` unless somebody has said whether a public function stays public."""
+    """Raise `SpecError` unless somebody has said whether an open function stays open."""
+    for item in outcome.unfiled:
+        raise SpecError(
+            item.option,
+            f"{name} has `--{item.option}` from a command without its file, which lacks it",
+            hint=f"Add it to the file, repeat the option, or add `--unset {item.option}`.",
+        )
     is_unasked = any(item.key == "public" for item in outcome.kept)
     if _UNDECIDED in outcome.options or (is_unasked and "public" not in outcome.options):
         raise SpecError(

@@ -55,13 +55,9 @@ PAIR_PARSERS: Mapping[str, Callable[[str], Mapping[Any, Any]]] = {
 }
 
 
-def parse_item(field: str, item: Any) -> Mapping[str, Any] | None:
-    """Parse an item of a list where the field expects a mapping: `NAME=VALUE` or `NAME: VALUE`.
-
-    Return None if the field expects a list. Raises `SpecError`.
-    """
-    if (parse := PAIR_PARSERS.get(field)) is None:
-        return None
+def parse_item(field: str, item: Any) -> Mapping[str, Any]:
+    """Parse `NAME=VALUE` or `NAME: VALUE` for one of `PAIR_PARSERS`. Raises `SpecError`."""
+    parse = PAIR_PARSERS[field]
     pairs = [*item.items()] if isinstance(item, Mapping) else [(item, None)]
     if not all(isinstance(name, str) and isinstance(value, str | None) for name, value in pairs):
         raise SpecError(field, "expected `NAME=VALUE` or `NAME: VALUE`")

@@ -39,7 +39,7 @@ from funker.project.built import Built
 from funker.project.contents import Content, check_commands, contents_of
 from funker.project.copy_entries import DEV, Omission
 from funker.project.kept_options import NO_REMOVALS, Outcome, Previous, Removals
-from funker.project.merge import ITEM_TYPES, Fields, merged, parse_item
+from funker.project.merge import ITEM_TYPES, PAIR_PARSERS, Fields, merged, parse_item
 from funker.project.scope import ProjectScope
 from funker.project.setting_items import Item
 from funker.project.yaml_document import Document, FileError, Path_
@@ -728,14 +728,14 @@ class _Layer(NamedTuple):
 
     def _pairs(self, name: str, items: list[Any]) -> Any:
         """Return a mapping if the setting needs one, or else the list."""
+        if name not in PAIR_PARSERS:
+            return items
         mapping: dict[str, Any] = {}
         for index, item in enumerate(items):
             try:
                 pairs = parse_item(name, item)
             except SpecError as error:
                 raise _error_at(error, [self], (name, index)) from None
-            if pairs is None:
-                return items
             mapping |= map_texts(pairs, partial(hidden, values=[*hidden_values(item)]))
         return mapping
 

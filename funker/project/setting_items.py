@@ -124,7 +124,7 @@ def _by_name(field: str, value: Any) -> Any:
     """Return a mapping in place of the list of `NAME=VALUE` that an option gives."""
     if field not in PAIR_PARSERS or not isinstance(value, list):
         return value
-    pairs = (parse_item(field, entry) or {} for entry in value)
+    pairs = (parse_item(field, entry) for entry in value)
     return {name: entry for pair in pairs for name, entry in pair.items()}
 
 

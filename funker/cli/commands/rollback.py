@@ -334,15 +334,16 @@ class _Rollback(NamedTuple):
         from funker.deploy import rollback
         from funker.deploy.rollback_spec import describe_kept
 
-        assert target.spec is not None
-        kept = describe_kept(target, rollback.restorable(self.backend, target))
+        restored = rollback.restorable(self.backend, target)
+        assert restored.spec is not None
+        kept = describe_kept(target, restored)
         with output.progress():
             deployment = rollback.roll_back(self.backend, target, self.about)
         for warning in deployment.warnings:
             output.warn(warning)
         output.data(f"{deployment.name}\n")
         output.note(
-            f"{describe_deployment(deployment, target.spec)}, as in version {target.number}"
+            f"{describe_deployment(deployment, restored.spec)}, as in version {target.number}"
         )
         _print_kept(deployment.name, kept)
 

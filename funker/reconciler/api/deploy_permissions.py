@@ -16,7 +16,7 @@ from funker.spec.function import FunctionSettings
 from funker.spec.labels import is_internal_label
 from funker.spec.settings_table import SETTINGS
 from funker.spec.signature import LABEL as SIGNATURE
-lazy from funker.project.kept_options import FROM_ENV_FILE, Previous
+lazy from funker.project.kept_options import PREFIXES, Previous
 lazy from funker.project.setting_items import Item, items_of, with_items
 
 #: The config fields that deployers may set.
@@ -149,7 +149,7 @@ def recorded(requested: Previous, previous: Previous, secrets: Collection[str]) 
         for key, item in items_of(source.settings).items():
             if _is_deployers(item, secrets) == is_requested:
                 items.append(item)
-                options += {key, FROM_ENV_FILE + key}.intersection(source.options)
+                options += {prefix + key for prefix in PREFIXES}.intersection(source.options)
     return Previous(with_items({}, items), options)
 
 

@@ -213,7 +213,9 @@ def test_a_rollback_of_an_app_keeps_its_credentials_and_its_access(ok, fake_back
     Path("app.json").write_text('{"formation": {"mail": {}}}')
     ok("deploy", "-e", "MODE=good", "-e", "PASSWORD=revoked", "--public")
     ok("deploy", "-e", "MODE=bad", "-e", "PASSWORD=new", "--no-public")
-    assert "shop: the narrower access stays, without `--public`" in ok("rollback", *names)
+    output = ok("rollback", *names)
+    assert "shop: the narrower access stays, without `--public`" in output
+    assert ", private, as in version 1" in output
     assert not fake_backend.specs["shop"].public
     for name in names or ("shop", "shop-mail"):
         assert fake_backend.specs[name].env == {"MODE": "good", "PASSWORD": "new"}

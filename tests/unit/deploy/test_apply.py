@@ -287,3 +287,34 @@ def test_after_the_upgrade_removing_public_from_the_file_closes_the_function(sho
     file.write_text(text)
     assert ", private" in shop.deploy(kind, *key)
     assert not shop.app.public
+
+
+@pytest.mark.parametrize("opening", [("--public",), ("--public-path", "/hook")])
+@pytest.mark.parametrize("command", [("deploy", "other", "app"), ("update", "app")])
+def test_a_file_has_to_confirm_what_was_opened_without_it(shop, command, opening):
+    shop.deploy("directory")
+    assert shop.run(*command, *opening)[0] == 0
+    unset = ("--unset", opening[0].removeprefix("--"))
+    assert " ".join(unset) in shop.deploy("project", code=2)
+    assert ", private" in shop.deploy("project", *unset)
+    shop.deploy("project", *opening)
+    assert "public" in shop.deploy("project")
+
+
+@with_and_without_a_key
+def test_a_copy_is_refused_while_it_lacks_an_allow_list_that_only_an_option_has_set(shop, key):
+    shop.deploy("project", "--public", "--allow-ip", "192.0.2.0/24")
+    assert "the allow list of app isn't in the file" in shop.deploy("preview", *key, code=2)
+    assert "app-1" not in shop.backend.deployed()
+    shop.file.write_text(
+        PROJECT + "defaults: {allow_ips: [192.0.2.0/24]}\n"
+        "environments: {preview: {defaults: {allow_ips: []}}}"
+    )
+    shop.deploy("project")
+    shop.deploy("preview", *key)
+
+
+@pytest.mark.parametrize("field", ["secrets", "configs", "mounts", "networks", "env", "labels"])
+def test_a_file_may_have_an_empty_list(shop, field):
+    shop.file.write_text(PROJECT + f"environments: {{preview: {{defaults: {{{field}: []}}}}}}")
+    shop.deploy("preview")
