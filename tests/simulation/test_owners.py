@@ -153,6 +153,20 @@ def test_a_version_that_fails_after_funker_has_restored_the_count_is_rolled_back
     assert world.swarm.version == "v2"
 
 
+@pytest.mark.parametrize("wait_s", [10, 60])
+@pytest.mark.parametrize("by", ["docker", "funker"])
+def test_no_rollback_returns_to_a_version_that_has_failed_in_its_sleep(create, by, wait_s):
+    world = create("asleep").command(COMMANDS["crashing service update"])
+    while world.run(STEP_S).swarm.version != "v2":
+        pass
+    swarm = world.run(wait_s).swarm
+    if by == "docker":
+        swarm.roll_back()
+    else:
+        owners.roll_back(swarm.engine, copy.deepcopy(swarm.service))
+    check_like_plain(world)
+
+
 def test_a_paused_update_stays_paused_and_can_be_rolled_back(create):
     world = create("loaded", failure_action="pause")
     world.command(lambda swarm: swarm.write(spec_of(CRASHES, 3, failure_action="pause"))).run(60)

@@ -185,7 +185,7 @@ class AdoptedFleet:
             case Rollback(template=template) if template == template_hash(service["Spec"]):
                 self._listed_count = None
                 with self._engine.errors():
-                    owners.roll_back(self._engine, service)
+                    owners.roll_back(self._engine, service, has_failed=True)
 
     def close(self) -> None:
         self._inspector.close()

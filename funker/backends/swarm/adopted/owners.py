@@ -36,14 +36,21 @@ def set_count(engine: Engine, service: Service, replicas: int | None) -> None:
         services.wait_for_surplus(services.existing(service["Spec"]["Name"]))
 
 
-def roll_back(engine: Engine, service: Service) -> bool:
-    """Undo the owner's last write. Return whether that had changed more than the count."""
+def roll_back(engine: Engine, service: Service, *, has_failed: bool = False) -> bool:
+    """Undo the owner's last write. Return whether that had changed more than the count.
+
+    If that write `has_failed`, no later rollback returns to it, as after Swarm's `failure_action`.
+    """
     name = service["Spec"]["Name"]
 
     def change(known: Ownership) -> Ownership:
         if known.previous is None:
             raise BackendError(f"{name} has no previous version", hint="Deploy the one you want.")
-        return known if known.pending else known.rolled_back(service, service["Spec"])
+        if known.pending:
+            return known
+        state = known.rolled_back(service, service["Spec"])
+        kept = {"previous": known.previous, "previous_replicas": known.previous_replicas}
+        return state.changed(**kept) if has_failed else state
 
     is_pending = change_ownership(engine, service, change).pending is not None
     retry_on_conflict(lambda: keep_up(engine, Services(engine).existing(name)))
