@@ -78,7 +78,9 @@ def test_a_browser_gets_a_loading_page_during_a_cold_start_and_then_the_app(
     go.unlink()
     page.goto(url, wait_until="commit")
     expect(page.get_by_role("status")).to_be_visible()
-    short_timeout = urllib.request.Request(monitor.full_url, None, {"X-Timeout": "1s"})
+    token = local_platform.funker.ok("keys", "create", "nap-ops", "--call=nap", "--json").json
+    headers = {"X-Timeout": "1s", "Authorization": f"Bearer {token['token']}"}
+    short_timeout = urllib.request.Request(monitor.full_url, None, headers)
     with pytest.raises(urllib.error.HTTPError) as refused:
         urllib.request.urlopen(short_timeout)
     with refused.value as response:
