@@ -61,7 +61,7 @@ def handle(
         return transfers.respond(request, form_files=files)
     if os.environ.get("FUNKER_INTERNET") != "False" or any(Path().iterdir()):
         raise RuntimeError("the sandbox needs `--isolation process --no-internet`")
-    if problem := _argument_problem(request, code, files, session):
+    if problem := _argument_problem(request, code, files):
         return funker.Response({"error": problem}, status=400)
     assert code is not None
     if isinstance(files, list):
@@ -78,11 +78,9 @@ def handle(
     return funker.Response(result, status=422) if is_for_model and "error" in result else result
 
 
-def _argument_problem(request: funker.Request, code: object, files: object, session: object) -> str:
+def _argument_problem(request: funker.Request, code: object, files: object) -> str:
     if not isinstance(code, str):
         return "`code` is required, and must be text"
-    if not isinstance(session, str | None):
-        return "`session` must be text"
     if files and not _are_files(files):
         return "`files` must map names to text, or be a list of objects with `name` and `content`"
     # The runtime drops unknown fields for a handler with `request`, such as a misspelled `session`.

@@ -15,6 +15,7 @@ backup_worker        the process that makes a scheduled backup
 dev_discovery        lets commands find the temporary controller of `funker dev`
 labelled_store       storage for versions, keys, and projects' secrets and configs
 rollout_store        storage for the records of rollouts
+hash_seed            gives a function's sets the same order in each replay
 hold_store           storage for the holds of `funker wake`
 installation_format  the format number of the stored data
 controller_settings  the table of controller settings and `funker up` options

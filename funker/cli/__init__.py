@@ -19,6 +19,7 @@ progress_bar      progress of long transfers
 exit_codes        exit codes and error formatting
 call_body         request bodies from arguments, and formatting of response bodies
 call_history      queries for call records
+lost_logs         restores the log lines of failed calls from those records
 selection         resolves names and directories to functions and their settings
 copy_prompt       asks what a copy gets of production, and writes its entry
 environment_guard refuses a name of production while FUNKER_ENVIRONMENT is set

@@ -3,6 +3,8 @@
 functions        `funker.call`, `funker.stream`, `funker.submit` and `funker.function`
 jobs             `funker.Job`: status, result, signals and cancellation of a background job
 events           `funker.publish`
+effects          makes calls, jobs and events happen once in a workflow
+early_effects    remembers those of a job that isn't a workflow yet
 jobs_api         typed requests to `funker.jobs`
 builtin_request  the base class of typed requests to built-in functions
 call_encoding    encodes arguments as CALL messages, and decodes results

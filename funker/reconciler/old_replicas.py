@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from operator import attrgetter
 
 from funker.backends.models import DeployedFunction, OldReplica
 from funker.protocol.status import FunctionStatus
@@ -26,8 +27,11 @@ class OldReplicas:
 
     def limit(self, functions: Sequence[DeployedFunction]) -> Sequence[DeployedFunction]:
         """Add the limits of old replicas to an observation of all functions."""
-        self._observed = {each.name: each.old_replicas for each in functions if each.old_replicas}
+        updating = filter(attrgetter("old_replicas"), functions)  # no Python code runs for the rest
+        self._observed = {each.name: each.old_replicas for each in updating}
         self._drained &= {replica.name for each in self._observed.values() for replica in each}
+        if not self._observed:
+            return functions
         return [self._limited(each) if each.old_replicas else each for each in functions]
 
     def on_status(self, statuses: Mapping[str, FunctionStatus]) -> None:

@@ -9,6 +9,7 @@ import pytest
 from funker.backends.errors import AddressTaken
 from funker.deploy.deployer import Deployer
 from tests.backend_cases import on_both_backends
+from tests.deploying import deploy_spec
 from tests.waiting import until
 
 
@@ -25,9 +26,9 @@ def test_the_older_function_keeps_a_contested_host_and_path(platform) -> None:
     backend = platform.backend
     spec = backend.deployed()[first.name].changed(name=platform.name())
     with pytest.raises(AddressTaken, match=f"it belongs to {first.name}"):
-        Deployer(backend).deploy_spec(spec)
+        deploy_spec(Deployer(backend), spec)
     assert spec.name not in backend.deployed()
-    Deployer(backend).deploy_spec(spec.changed(http_path="/price"))
+    deploy_spec(Deployer(backend), spec.changed(http_path="/price"))
     # As if both functions had been deployed at the same moment.
     backend.deploy(spec)
     by_name = {function.name: function for function in backend.functions()}

@@ -20,6 +20,7 @@ from funker.spec.versions import DeployInfo, is_same, rollback_target
 from tests.backend_cases import local, on_backends, on_both_backends, swarm
 from tests.contract.conftest import ISOLATIONS
 from tests.contract.test_changes import load, until_more
+from tests.deploying import deploy_spec
 from tests.waiting import until
 
 DEPLOY_INFO = DeployInfo(by="ann@laptop", message="a test", commit="9f3c2a1")
@@ -56,7 +57,7 @@ def test_a_deploy_fails_if_the_function_changed_since_it_was_read(platform) -> N
     seen = deployer.before[name]
     platform.backend.deploy(seen.changed(timeout=7))
     with pytest.raises(Overtaken, match="changed by another command"):
-        deployer.deploy_spec(seen.changed(timeout=9))
+        deploy_spec(deployer, seen.changed(timeout=9))
     assert platform.backend.deployed()[name].timeout == 7
 
 
@@ -110,17 +111,17 @@ def test_no_pending_change_brings_back_a_removed_function(platform) -> None:
     seen, version = backend.deployed()[name], backend.versions(name)[0]
     other = seen.changed(timeout=9)
 
-    deployer = Deployer(backend, is_guarded=False)
+    deployer = Deployer(backend)
 
     def remove(line: str) -> None:
         if "cancelling" not in line and name in backend.deployed():
             Context().run(backend.remove, name, wait=False)
 
     with progress_handler(remove), pytest.raises(Overtaken):
-        deployer.deploy_spec(other)
+        deploy_spec(deployer, other)
     assert name not in backend.deployed()
     with pytest.raises(Removed):
-        deployer.deploy_spec(other)
+        deploy_spec(deployer, other)
     with pytest.raises(Removed):
         backend.roll_back(version, about=DEPLOY_INFO)
     with pytest.raises(FunctionNotFound):

@@ -209,7 +209,7 @@ def test_the_body_of_a_request_may_be_the_code(platform: Platform, run):
     [
         ({}, "`code`"),
         ({"code": "1", "sesion": "new"}, "`sesion`"),
-        ({"code": "1", "session": 1}, "`session`"),
+        ({"code": "1", "session": [1]}, "session must be text"),
         ({"code": "1", "files": {"a": 1}}, "`files`"),
         ({"code": "1", "files": [{"name": "a"}]}, "`files`"),
     ],
@@ -218,7 +218,7 @@ def test_a_wrong_argument_is_the_callers_error(platform: Platform, run, argument
     status, text = platform.request("/function/sandbox", json.dumps(arguments), "application/json")
     assert (status, named in text) == (400, True)
     failed = platform.funker("call", "sandbox", "-d", json.dumps(arguments))
-    assert (failed.code, named in failed.stderr) == (1, True)
+    assert (failed.code, named in failed.stdout + failed.stderr) == (1, True)
 
 
 def test_sessions_need_a_directory(platform: Platform, run):

@@ -13,6 +13,7 @@ control_plane       `funker up` and `down`, and the controller's processes
 forked_module       runs a controller process as a fork of the agent
 caddy               runs Caddy, for HTTPS
 controller_keys     key files of the controller and of functions
+hash_seeds          derives each function's hash seed
 temporary           a temporary controller for a single command
 temporary_owners    removes the temporary functions of commands that were killed
 state, paths        the state directory: functions' desired state, and everything else on disk

@@ -38,6 +38,7 @@ ARGUMENTS = {
     "begin": [{"name": "charge"}],
     "config": CONFIG,
     "credential": "1d" * 32,
+    "ended": [{"name": "call pay", "kind": "step", "begun_after": 0, "sequence": 1}],
     "environment": "shop/preview/1",
     "events": [{"type": "orders.created"}],
     "failure": {"message": "boom"},

@@ -181,6 +181,7 @@ class SwarmController(Controller):
         self.engine.require_manager = self.engine.info = lambda: INFO
         self.engine.services = lambda **_: [*self.services, *TRAEFIKS]
         self.engine.nodes = lambda: self.nodes
+        self.engine.volumes = lambda: {"Volumes": []}
         self.nodes = NODES[:1]
         self.engine.networks = lambda **_: NETWORKS
         self.services: list[dict[str, Any]] = []

@@ -15,6 +15,7 @@ from funker.gateway.request.forwarded import ClientAddresses
 from funker.protocol.messages import Error, Result
 from funker.spec import FunctionConfig, FunctionSpec
 from funker.util import url_statuses
+from tests.deploying import deploy_spec
 from tests.unit.cli.fake_backend import FakeBackend
 
 APP = FunctionSpec(name="app", image="sha256:1", port=8000, public=True, isolation="none")
@@ -253,5 +254,5 @@ def test_each_web_app_without_a_health_path_is_checked(settings, option, gateway
             return super().deploy(spec, **options)
 
     config = FunctionConfig(name="app", image=APP.image, url_check=option)
-    Deployer(Backend()).deploy_spec(APP.changed(**settings), config)
+    deploy_spec(Deployer(Backend()), APP.changed(**settings), config)
     assert [check is not None for check in checks] == [is_checked]

@@ -6,15 +6,14 @@ import pytest
 
 from funker.backends.errors import DeployFailed, Overtaken
 from funker.deploy import smoke_tests
-from funker.deploy.deployer import Deployer, Plan
+from funker.deploy.deployer import Deployer
 from funker.deploy.request import DeployRequest
 from funker.names.canaries import canary_of
 from funker.progress_log import progress_handler
-from funker.project.reader import DesiredFunction
 from funker.spec import FunctionConfig, FunctionSpec
 from funker.spec.canary import as_canary
 from funker.spec.rollout import RolloutRecord, canary_id
-from funker.spec.versions import NO_DEPLOY_INFO
+from tests.deploying import deploy_spec
 from tests.unit.cli.fake_backend import FakeBackend
 
 BUILT = "funker/add:0123456789ab"
@@ -22,12 +21,6 @@ LOCAL = FunctionSpec(name="add", image=f"sha256:{'a' * 64}", image_name=BUILT)
 PUSHED = LOCAL.changed(image=f"reg/add@sha256:{'b' * 64}")
 NEW = FunctionSpec(name="add", image=f"sha256:{'c' * 64}")
 WITH_CHECKS = FunctionConfig(name="add", image=NEW.image, checks=("x=1 => 1",))
-
-
-def apply(deployer, spec, config=None):
-    config = config or FunctionConfig(name="add", image=spec.image)
-    function = DesiredFunction("add", config, {})
-    return deployer.apply(Plan(function, spec, NO_DEPLOY_INFO, (), is_change=True))
 
 
 @pytest.mark.parametrize(
@@ -45,7 +38,7 @@ def test_the_same_source_is_redeployed_only_to_replace_a_local_image_with_a_push
     backend.specs["add"] = before
     deployer = Deployer(backend)
     monkeypatch.setattr(deployer, "_list_serving", lambda: {"add": backend.find("add")})
-    assert apply(deployer, wanted).outcome == outcome
+    assert deploy_spec(deployer, wanted).outcome == outcome
 
 
 @pytest.mark.parametrize("error", [DeployFailed("the check has failed"), KeyboardInterrupt()])
@@ -60,7 +53,7 @@ def test_a_failed_or_interrupted_check_keeps_the_old_version_and_leaves_no_canar
     backend.deploy(LOCAL)
     monkeypatch.setattr(smoke_tests, "check", check)
     with pytest.raises(type(error)):
-        apply(Deployer(backend), NEW, WITH_CHECKS)
+        deploy_spec(Deployer(backend), NEW, WITH_CHECKS)
     assert backend.deployed() == {"add": LOCAL}
 
 
@@ -85,7 +78,7 @@ def test_a_canary_with_narrower_access_warns_before_it_starts(old, new, weight, 
         warnings.append(text)
 
     with progress_handler(str, warn=warn):
-        apply(
+        deploy_spec(
             Deployer(backend, DeployRequest(canary_weight=weight)), NEW.changed(**new), WITH_CHECKS
         )
     expected = (
@@ -101,7 +94,7 @@ def test_a_deploy_succeeds_if_the_reconciler_removes_the_earlier_canary_meanwhil
     backend.deploy(as_canary(PUSHED, 0.1))
     deployer = Deployer(backend)
     backend.remove(canary_of("add"))  # while the image is built
-    assert apply(deployer, NEW).outcome == "updated"
+    assert deploy_spec(deployer, NEW).outcome == "updated"
     assert backend.deployed() == {"add": NEW}
 
 
@@ -119,4 +112,4 @@ def test_deploying_the_current_version_is_no_false_success_if_its_canary_is_prom
         backend.deploy(NEW)
         backend.remove(canary.name)
     with pytest.raises(Overtaken):
-        apply(deployer, LOCAL)
+        deploy_spec(deployer, LOCAL)
