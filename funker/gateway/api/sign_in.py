@@ -15,7 +15,7 @@ from funker.gateway.request.routes import host_of
 from funker.gateway.request.sessions import CLEAR_COOKIE, Sessions
 from funker.gateway.response import html_pages
 from funker.gateway.response.from_outcome import STATUS
-from funker.protocol.errors import CallError, Unauthorized, call_error
+from funker.protocol.errors import CallerError, CallError, Unauthorized, call_error
 from funker.protocol.http_tokens import APP_CREDENTIAL_PREFIX, TOKEN_PREFIX, credential
 
 #: Timeout for exchanging a sign-in code with the controller.
@@ -65,7 +65,10 @@ async def _credential(token_or_code: str, request: Request, router: LoopTranspor
         return request.credential
     exchange = dashboard_api.sign_in(token_or_code[:100])
     outcome = await router.run_routed(exchange.call(deadline=CODE_EXCHANGE_TIMEOUT_S))
-    token = exchange.result(outcome).get("token", "")
+    try:
+        token = exchange.result(outcome)["token"]
+    except CallerError:  # the code is unknown
+        token = ""
     if not token.startswith(APP_CREDENTIAL_PREFIX):
         raise Unauthorized("This link has been used, or has expired. Ask for a new one.")
     return token.removeprefix(APP_CREDENTIAL_PREFIX)
