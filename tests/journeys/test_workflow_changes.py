@@ -261,7 +261,9 @@ def test_the_replay_check_runs_no_step_and_sends_nothing(local_platform, languag
     before = observe()
     for sender in SENDERS[language]:
         stderr = dry_run(f"reserve run:{sender} charge wait:approved").stderr
-        assert re.search("is unverified for .* sends a request to .* outside of a step", stderr)
+        # Python's effects are steps of their own, which the waiting job doesn't have.
+        unverified = "is unverified for .* sends a request to .* outside of a step"
+        assert re.search({"py": "this version breaks", "mjs": unverified}[language], stderr)
     child = {"py": "funker.start_child('child','target')", "mjs": "startChild(`child`,`target`)"}
     assert "the step 'child' is new" in dry_run(f"run:{child[language]} {OLD}").stderr
     assert "this version" not in dry_run(PATCHED).stderr

@@ -277,7 +277,8 @@ def _read_inputs(
 
 def _is_data(path: Path) -> bool:
     """Whether the app itself may have changed the file. Each reload would cause the next."""
-    return path.name.endswith(JOURNAL_SUFFIXES) or (path.is_file() and is_database(str(path)))
+    suffixes = (*JOURNAL_SUFFIXES, ".db", ".sqlite", ".sqlite3")  # a new database is empty at first
+    return path.name.endswith(suffixes) or (path.is_file() and is_database(str(path)))
 
 
 def _is_transient(path: Path) -> bool:
