@@ -80,5 +80,6 @@ def test_a_deploy_is_validated_first_and_is_incomplete_until_all_functions_start
     assert "env.PASSWORD: (default) → (hidden)" in changes
     listed = machine.funker.ok("ls")
     assert "incomplete" not in listed.stdout + listed.stderr
-    assert "pay is public, and this deploy closes it" in machine.funker.ok(*deploy).stderr
+    assert "pay will be public" in machine.funker.ok(*deploy).stderr
+    assert ", private" in machine.funker.ok(*deploy, "--unset", "public").stderr
     assert machine.funker.ok("rollback", "--file", file).stdout == "cart\npay\n"
