@@ -31,6 +31,7 @@ LEAVES = {
 REFUSED = [
     "deploy SOURCE",
     "deploy --image other other --key KEY",
+    "update add --timeout 5s",
     "dev SOURCE",
     "replay JOB",
     "rm -y add",
