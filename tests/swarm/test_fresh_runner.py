@@ -93,7 +93,7 @@ def test_a_deploy_with_a_key_from_a_fresh_runner_changes_nothing(cluster, funker
     runs = [
         funker.ok(*words, cwd=tmp_path, env=env | {"DOCKER_HOST": host}) for host in cluster.hosts
     ]
-    assert [run.json[0]["outcome"] for run in runs] == ["created", "unchanged"]
+    assert [run.json["outcome"] for run in runs] == ["created", "unchanged"]
     assert "building" not in runs[1].stderr
     with closing(DockerClient(cluster.hosts[0])) as manager:
         template = manager.api.inspect_service("app")["Spec"]["TaskTemplate"]
