@@ -1023,7 +1023,8 @@ def test_wake_holds_a_database_for_a_dump_and_changes_only_its_count(swarm):
         swarm.deploy(stack, wiki_stack("/srv/entrypoint.sh", labels, ADOPTED))
         db.wait_until_asleep()
         original = {**db.spec, "Mode": None}
-        assert f"funker wake {db.name}" in swarm.funker("scale", f"{db.name}=1").stderr
+        swarm.funker.ok("scale", f"{db.name}=1")
+        db.wait_until_asleep()  # unlike a hold, its owner's count doesn't keep it awake
 
         with web.staying_asleep():
             swarm.funker.ok("wake", db.name, "--for", "1h")
