@@ -255,10 +255,9 @@ def test_a_response_with_an_error_status_is_no_success(machine, funker):
     repeated = funker("call", "add", "status=500", "--repeat", "3", "--json")
     assert (repeated.code, repeated.json["errors"]) == (1, {"server_error": 3})
     refused = funker("call", "add", "status=404")
-    assert (refused.code, refused.stderr) == (
-        1,
-        "error: client_error: add responded with status 404\n",
-    )
+    error, replica = refused.stderr.splitlines()
+    assert (refused.code, error) == (1, "error: client_error: add responded with status 404")
+    assert replica.startswith("  replica: add.")
     assert funker("run", machine.sources / "add", "--call", '{"status": 500}').code == 1
 
 
