@@ -7,8 +7,8 @@ just before a `stop-first` update. Docker's grace period and Traefik's settings 
 The rows change one after the other. If they all did at once, the engines would starve the gateway
 of CPU time on a small machine, and Traefik would fail over to the tasks.
 
-Before them, a deploy of one replica replaces a service whose load needs four. The figure is the time for
-which its count is below four. The floor is the time until the deploy's first task is healthy.
+Before them, a deploy of one replica replaces a service whose load needs four. The figure is the
+time for which its count is below four. The floor is the time until its first new task is healthy.
 """
 
 from __future__ import annotations
