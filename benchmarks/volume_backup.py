@@ -77,7 +77,7 @@ def _back_up(mib: int) -> tuple[float, float, float, float]:
                     peak_mb = int(re.findall(r"VmHWM:\s*(\d+)", status)[0]) / 1000
                 time.sleep(0.05)
             if command.returncode:
-                raise RuntimeError(command.stderr.read().decode())
+                raise RuntimeError(command.communicate()[1].decode())
         backup_s = time.perf_counter() - begun
         pause_s = float(machine.funker.ok("call", "app").stdout)
         archive.unlink()
