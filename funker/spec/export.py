@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterator, Mapping
+from decimal import Decimal
 from typing import Any, NamedTuple
 
 from funker.spec.attachments import Config, Mount, Network, Secret, Value
@@ -147,9 +148,8 @@ def _duration(seconds: float) -> str:
     for unit, unit_s in (("h", 3600), ("m", 60)):
         if seconds >= unit_s and seconds % unit_s == 0:
             return f"{seconds // unit_s:.0f}{unit}"
-    if seconds < 1:
-        return f"{seconds * 1000:.12g}ms"
-    return f"{seconds:.12g}s"
+    count, unit = (seconds * 1000, "ms") if seconds < 1 else (seconds, "s")
+    return f"{Decimal(f'{count:.12g}'):f}{unit}"  # a duration has no exponent
 
 
 def _size(count: int) -> str:

@@ -16,7 +16,8 @@ from tests.waiting import until
 def reported_route(platform, name: str) -> dict[str, Any]:
     """Return the function's host and path, as the router reports them to the gateway."""
     function: dict[str, Any] = platform.controller.query("status")["functions"].get(name, {})
-    return function.get("http") or {}
+    http = function.get("http") or {}
+    return {field: http[field] for field in ("host", "path") if field in http}
 
 
 @on_both_backends

@@ -16,6 +16,7 @@ from funker.cli.output import Format
 from funker.cli.views.next_steps import is_public, schedule_lines, url_lines
 from funker.deploy.events import Deployed, Event, Failed, Finished, Previewed, Result
 from funker.deploy.request import DeployRequest
+from funker.protocol.errors import FunkerError
 from funker.spec.environments import EnvironmentLabel
 
 
@@ -31,11 +32,14 @@ class Report:
     _results: Sequence[Result] | None = None
     _endpoints: Sequence[Endpoint] | None = None
     _has_changes: bool = False
+    _usage_error: FunkerError | None = None
 
     def run(self, target: Target) -> int:
         """Apply the request, and return the exit code. Raises `FunkerError`."""
         with output.progress():
             target.apply(self.request, self._show)
+        if self._usage_error:  # `main` names the option that has caused it
+            raise self._usage_error
         if self.request.dry_run:
             return self._code or (
                 exit_codes.CHANGES_PENDING if self._has_changes else exit_codes.OK
@@ -52,6 +56,8 @@ class Report:
 
     def _show(self, event: Event) -> None:
         match event:
+            case Failed(error) if self.is_single and error.exit_code == exit_codes.USAGE:
+                self._usage_error = error
             case Failed(error, function):
                 if function and not self.is_single:
                     output.note(f"{function} {'would fail' if self.request.dry_run else 'failed'}:")

@@ -6,9 +6,9 @@ import threading
 from collections import defaultdict
 from typing import NamedTuple
 
-from funker.backends.errors import BackendError
 from funker.backends.interfaces.combined import DeployBackend
 from funker.reconciler.api.deploy_log import DeployLog
+from funker.spec import SpecError
 lazy from funker.deploy.baseline import Baseline
 
 #: A key's further deploys displace its oldest ones. Clients don't say when they give up.
@@ -39,11 +39,12 @@ class OpenDeploys:
             return deploys[deploy_id]
 
     def find(self, caller: str, deploy_id: str) -> OpenDeploy:
-        """Raises `BackendError` for an unknown deploy."""
+        """Raises `SpecError` for an unknown deploy."""
         with self._lock:
             if deploy := self._by_caller[caller].get(deploy_id):
                 return deploy
-        raise BackendError(
+        raise SpecError(
+            "id",
             "the controller no longer knows this deploy, probably because it was restarted",
             hint="Deploy again.",
         )

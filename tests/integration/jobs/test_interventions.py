@@ -69,7 +69,7 @@ def test_a_step_that_timed_out_is_neither_compensated_nor_repeated_in_bulk(machi
     assert step_states(machine, down) == {"deposit": "dead", "refund": "done"}
 
     retried = funker.ok("jobs", "retry", "--function", "pay")
-    assert (retried.stdout, "it may have run: 1." in retried.stderr) == ("1\n", True)
+    assert (retried.stdout, "they may have run: 1." in retried.stderr) == ("1\n", True)
     group = funker.ok("call", "funker.jobs", "do=retry", f'ids=["{slow}"]', "bulk=true")
     assert json.loads(group.stdout) == {"retried": 0, "may_have_run": 1}
 
@@ -108,11 +108,11 @@ def test_a_signal_for_a_removed_function_says_how_the_job_goes_on(machine):
     assert funker.ok("jobs", "result", job).stdout == "7\n"
 
 
-def test_a_released_client_gets_the_response_of_a_job_that_failed_with_5xx(machine, tmp_path):
+def test_a_job_that_responded_with_5xx_has_failed_for_a_released_client_too(machine, tmp_path):
     job = submit(machine, "transfer", "bank=busy")
     current = machine.funker("jobs", "result", job)
     assert (current.code, current.stdout.strip()) == (1, "try later")
     assert json.loads(machine.funker.ok("jobs", "inspect", job).stdout)["state"] == "dead"
     source = releases.unpacked(releases.RELEASES["0.3.0"], tmp_path)
-    # This command prints what `Job.result()` returns.
-    assert releases.funker(source, machine.environ, "jobs", "result", job).strip() == "try later"
+    with pytest.raises(RuntimeError, match="responded with status 503"):
+        releases.funker(source, machine.environ, "jobs", "result", job)

@@ -21,7 +21,7 @@ const ask = (message) => new Promise((resolve) => {
 process.env.FUNKER_URL = 'stdio:'
 globalThis.fetch = async (_, {headers, body}) => {
   const {value, error} = await ask({call: headers['x-parent-call-id'], request: JSON.parse(body)})
-  return {ok: !error, status: error ? 500 : 200, json: async () => value ?? {message: error}}
+  return {ok: !error, status: error ? 500 : 200, text: async () => JSON.stringify(value ?? {message: error})}
 }
 
 class Failure {
