@@ -31,14 +31,14 @@ def test_a_job_waits_while_a_hook_raises_exits_or_hangs(local_platform, tmp_path
     outage = tmp_path / "outage"
     options = ("--isolation", isolation, "--timeout", "2", "-e", f"OUTAGE={outage}")
     local_platform.funker.ok("deploy", local_platform.write(SAVE, isolation), *options)
+    jobs = []
     for code, text in FAILURES.items():
         outage.write_text(code)
         with pytest.raises(funker.InitFailed, match=f"an `after_fork` hook has failed: .*{text}"):
             funker.call(isolation)
-        # One job at a time, because the retries of earlier ones would take each new replica.
-        job = funker.submit(isolation)
-        until(lambda job=job: job.status()["error"].startswith("init_failed"), "the first attempt")
-        outage.unlink()
-        assert job.result(90) == "saved"
+        jobs.append(funker.submit(isolation))
+        until(lambda: jobs[-1].status()["error"].startswith("init_failed"), "the first attempt")
+    outage.unlink()
+    assert [job.result(90) for job in jobs] == ["saved"] * len(FAILURES)
     with pytest.raises(funker.FunctionError, match="ZeroDivisionError"):
         funker.submit(isolation, fails=True).result(90)

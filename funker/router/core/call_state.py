@@ -657,8 +657,9 @@ class CallStates:
         """Handle a RESULT from a replica, or an ERROR if `error` is given."""
         call = self._open.get(id)
         replica = self._replicas.get(peer)
-        # A refused call never started, so the replica doesn't hold it.
-        refused = error is not None and error.retry_safe
+        # A refused call never reached a worker, so the replica doesn't hold it. A worker that has
+        # failed before the handler began is used up all the same, and so is a one-shot replica.
+        refused = error is not None and error.retry_safe and error.code != "init_failed"
         if call is not None and replica is not None and not refused:
             self._claim_from_other_router(call, replica)
         if call is not None and call.replica == peer:
@@ -773,7 +774,7 @@ class CallStates:
     def _after_outcome(self, replica: Replica, now: float, *, refused: bool) -> None:
         """Free the replica's slot, or retire a one-shot replica after its call.
 
-        `refused` means that the call did not start.
+        `refused` means that the call did not reach a worker.
         """
         if refused or not replica.ready.once:
             self._replicas.free_slot(replica)

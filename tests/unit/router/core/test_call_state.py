@@ -514,6 +514,7 @@ def test_the_repeated_errors_of_all_earlier_attempts_are_ignored() -> None:
 def test_a_refusal_by_a_replica_that_was_not_given_the_call_is_no_outcome(is_known: bool) -> None:
     router = with_queued_call() if is_known else RouterHarness()
     router.join_replica(free=0, held=(OTHER_ID,))
-    assert errors(router.receive(REPLICA_1, INIT_FAILED)) == []
+    refusal = Error(id=ID, code="payload_too_large", message="too much", retry_safe=True)
+    assert errors(router.receive(REPLICA_1, refusal)) == []
     assert router.phase() != "answered"
     assert router.status().inflight == 1 + is_known

@@ -343,6 +343,20 @@ def test_a_refusal_frees_the_replica_for_the_next_call() -> None:
     assert dispatched(router.receive(REPLICA_1, refusal)) == [(REPLICA_1, OTHER_ID)]
 
 
+@pytest.mark.parametrize("is_late", [False, True])
+def test_a_one_shot_replica_whose_hook_has_failed_gets_no_other_call(is_late) -> None:
+    router = with_queued_call()
+    router.join_replica(once=True)
+    if is_late:
+        router.receive(CALLER, Cancel(id=ID))
+        router.advance(OUTCOME_GRACE_S + EPSILON_S)
+        router.attach_caller()
+    router.submit_call(id=OTHER_ID)
+    failure = Error(id=ID, code="init_failed", message="a hook has failed", retry_safe=True)
+    assert dispatched(router.receive(REPLICA_1, failure) + router.receive(CALLER, Ack(id=ID))) == []
+    assert dispatched(router.join_replica(REPLICA_2)) == [(REPLICA_2, OTHER_ID)]
+
+
 def test_a_refusal_that_comes_after_the_end_frees_the_replica_too() -> None:
     router = with_sent_call()
     router.receive(CALLER, Cancel(id=ID))
