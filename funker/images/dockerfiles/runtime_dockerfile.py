@@ -90,10 +90,12 @@ _INSTALL_RUNTIME = (
     "&& rm -r /opt/funker && python3 -I -c 'import funker.client, funker_runtime'"
 )
 
-#: A stack file's function has no seed from a backend, so it derives one from the key that it has.
+#: A stack file's function has no seed from a backend. It derives one from the router's public key,
+#: which only holders of a key know, and which stays when the function's key is replaced.
 _DEFAULT_HASH_SEED = (
     f'if [ -z "$PYTHONHASHSEED" ] && [ -r {CLIENT_FILE} ]; then '
-    f'PYTHONHASHSEED=$(cksum < {CLIENT_FILE}); export PYTHONHASHSEED="${{PYTHONHASHSEED%% *}}"; fi'
+    f'PYTHONHASHSEED=$(grep -o "ROUTER_PUBLIC=[[:graph:]]*" {CLIENT_FILE} | cksum); '
+    'export PYTHONHASHSEED="${PYTHONHASHSEED%% *}"; fi'
 )
 # The launcher is isolated from the function, which may set PATH or PYTHONPATH, or have a `json.py`.
 _INSTALL_REPLICA = (
