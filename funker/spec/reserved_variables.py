@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from funker.protocol.defaults import SECRET_VARIABLE_PREFIX
+from funker.protocol.defaults import LOOPBACK_ONLY_VARIABLE, SECRET_VARIABLE_PREFIX
 from funker.spec.parse.values import SpecError
 from funker.spec.settings_table import SETTINGS
 
@@ -21,6 +21,7 @@ RESERVED_VARIABLES = {
     "FUNKER_FUNCTION": "the function's name is the name of its service",
     "FUNKER_FUNCTION_IMAGE": "each deploy sets it to the function's image",
     HASH_SEED_VARIABLE: "set PYTHONHASHSEED instead",
+    LOOPBACK_ONLY_VARIABLE: "a deploy sets it for a private app without a separate network",
     "FUNKER_EXEC": "only release commands and other one-off commands have it",
     "FUNKER_SECRET_FILES": "each deploy sets it from the targets of `--secret`",
     "FUNKER_NODE": "each replica gets the name of its node",

@@ -191,6 +191,28 @@ def test_production_staging_and_previews_cannot_connect_to_each_other_s_apps(app
         apps.funker("rm", "-y", *copies)
 
 
+def test_the_previews_of_two_projects_cannot_connect_to_each_other_s_apps(apps, names):
+    first, second = names("first"), names("second")
+    deploy = ("deploy", "--environment", "preview/7")
+    try:
+        apps.funker.ok(*deploy, cwd=write_project(apps.source.parent, first, apps.function))
+        directory = write_project(apps.source.parent, second, apps.function)
+        refused = apps.funker(*deploy, cwd=directory)
+        assert refused.code
+        assert "Make it listen on 127.0.0.1" in refused.stderr
+
+        (apps.source / "app.py").write_text(APP.replace('server(""', 'server("127.0.0.1"'))
+        apps.funker.ok(*deploy, cwd=directory)
+        assert "unchanged" in apps.funker.ok(*deploy, cwd=directory).stderr
+        assert apps.funker.ok("call", f"{second}-7").stdout.startswith("for ")
+        assert "bypass the gateway" not in apps.funker.ok("ls").stderr
+        assert not apps.reaches(f"{second}-7", f"{first}-7")
+        assert not apps.reaches(f"{first}-7", f"{second}-7")
+        assert not apps.reaches(apps.function, f"{second}-7")
+    finally:
+        apps.funker("rm", "-y", f"{first}-7", f"{second}-7")
+
+
 def test_apps_and_their_release_commands_work_on_another_node_than_the_controller(
     two_nodes, funker, tmp_path
 ):

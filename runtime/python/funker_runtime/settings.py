@@ -15,7 +15,7 @@ FUNKER_MASK_OUTPUT  with FUNKER_EXEC: any value masks the secrets in the command
 FUNKER_CONTENT_TYPE  the content type of a program's output (guessed)
 FUNKER_SERVER_PORT  the program is an HTTP server on this port, and gets calls as requests
 FUNKER_LOOPBACK_ONLY  any value: the server fails to load if it listens on another address than
-                  loopback. The local backend sets this for apps that only the gateway may reach
+                  loopback. A deploy sets this for a private app without a separate network
 FUNKER_WORKER     `True`, with `none`: the program is a background worker, which gets no calls
 FUNKER_RUN_ONCE   any value: a worker's program isn't started again after it exits with status 0
 FUNKER_HEALTH_PATH  the path that must return a status below 400 before the server gets requests,

@@ -4,6 +4,9 @@ A function is on one of `FUNCTION_NETWORKS`. The routers, gateways and anchors a
 from the start, so adding an app restarts none of these. The network is part of the task template,
 so an app that becomes private or public gets new replicas. The networks separate production, other
 environments and previews, but not the apps within one of these groups.
+
+A key for previews is restricted to one project, so their network serves one project at a time. An
+app that gets no network of its own has to listen only on loopback, as on the local backend.
 """
 
 from __future__ import annotations
@@ -15,6 +18,8 @@ from funker.backends.swarm.engine.objects import NetworkAttachment, ServiceSpec
 from funker.backends.swarm.services.network import (
     FUNCTION_NETWORKS,
     NETWORK,
+    PREVIEW_NETWORK,
+    ensure_network,
     ensure_separate_network,
     network_names,
     separate_network,
@@ -25,6 +30,8 @@ from funker.backends.swarm.services.service_reader import (
     networks_of,
     variables_of,
 )
+from funker.protocol.defaults import LOOPBACK_ONLY_VARIABLE
+from funker.spec import environments
 from funker.spec.access import limited_http
 from funker.spec.reserved_variables import PORT_VARIABLE
 
@@ -40,9 +47,11 @@ def required_network(spec: ServiceSpec) -> str:
     """
     labels = spec.get("Labels") or {}
     http = limited_http(labels)
-    is_server = http.port is not None or PORT_VARIABLE in variables_of(spec)
+    variables = variables_of(spec)
+    is_server = http.port is not None or PORT_VARIABLE in variables
     is_restricted = is_server and http.restricts_clients and has_key(spec)
-    return separate_network(labels) if is_restricted else NETWORK
+    is_reachable = not variables.get(LOOPBACK_ONLY_VARIABLE)
+    return separate_network(labels) if is_restricted and is_reachable else NETWORK
 
 
 def exposing_networks(spec: ServiceSpec, names: Mapping[str, str]) -> list[str]:
@@ -62,8 +71,13 @@ def separate(engine: Engine, spec: ServiceSpec, *, removed_networks: Collection[
     if (required := required_network(spec)) == NETWORK:
         return
     required_id = ensure_separate_network(engine, required, removed_networks=removed_networks)
+    container = spec["TaskTemplate"]["ContainerSpec"]
     with engine.errors():
         names = network_names(engine)
+        if required == PREVIEW_NETWORK and _projects_on(engine, required_id) - {_project(spec)}:
+            required = NETWORK
+            required_id = ensure_network(engine, subnet=None, removed_networks=removed_networks)
+            container["Env"] = sorted([*container["Env"], f"{LOOPBACK_ONLY_VARIABLE}=1"])
     attachments: dict[str, NetworkAttachment] = {}
     for network_id, aliases in aliases_by_network(spec).items():
         target = required_id if names.get(network_id) in FUNCTION_NETWORKS else network_id
@@ -71,5 +85,15 @@ def separate(engine: Engine, spec: ServiceSpec, *, removed_networks: Collection[
         if aliases:
             attachment["Aliases"] = aliases
     spec["TaskTemplate"]["Networks"] = [*attachments.values()]
-    container = spec["TaskTemplate"]["ContainerSpec"]
     container["Labels"] = {**(container.get("Labels") or {}), _NETWORK_LABEL: required}
+
+
+def _projects_on(engine: Engine, network_id: str) -> set[str]:
+    """Return the projects that have a copy on this network."""
+    copies = engine.api.services(filters={"label": environments.LABEL})
+    return {_project(copy["Spec"]) for copy in copies if network_id in networks_of(copy["Spec"])}
+
+
+def _project(spec: ServiceSpec) -> str:
+    label = environments.read(spec.get("Labels") or {})
+    return label.project if label else ""
