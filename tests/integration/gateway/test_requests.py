@@ -288,7 +288,7 @@ def test_invalid_requests_do_no_harm(
     send_catalogue(router, add={})
     gateway = start_gateway(**{"parser.READ_TIMEOUT_S": 1})
     good = (
-        b"POST /function/add/x?y HTTP/1.1\r\nHost: a\r\nContent-Type: application/json"
+        b"POST /function/add/x?y=1 HTTP/1.1\r\nHost: a\r\nContent-Type: application/json"
         b"\r\nX-Call-Id: b\r\nTransfer-Encoding: chunked\r\nConnection: close, te"
         b"\r\n\r\n2\r\n{}\r\n0\r\n\r\n"
     )

@@ -19,6 +19,7 @@ import pytest
 import zmq
 
 import funker
+from funker.client.call_encoding import decode_result
 from funker.client.transport import router_session
 from funker.protocol.key_files import Keys
 from funker.protocol.messages import (
@@ -191,7 +192,9 @@ def test_a_function_that_cant_load_gives_its_callers_the_reason(start_replicas):
 def test_a_cancelled_call_is_stopped(start_replicas, router, reports, is_gone, threads):
     (replica,) = start_replicas()
     cancel = threading.Event()
-    calling = threads.submit(work()._call, {"n": 1, "wait_for": "never"}, {}, cancel)
+    calling = threads.submit(
+        lambda: decode_result(work()._begin({"n": 1, "wait_for": "never"}, {}, cancel=cancel))
+    )
     assert reports.wait() == "started 1"
     worker = replica.worker_pid
     cancel.set()
