@@ -120,6 +120,16 @@ class TypedParameters(Parameters):
         model = self._from_text(model_fields, self._model_schema)
         return self._from_text(others, self.schema) | {self.model: model}
 
+    def from_command_line(self, fields: Iterable[tuple[str, str, Any]]) -> dict[str, Any]:
+        """The schema decides whether a text such as `1` or `true` stays text, as in a query."""
+        fields = [*fields]
+        schemas = self._model_schema.get("properties", {}) | self.schema["properties"]
+        return super().from_command_line(fields) | {
+            name: self.schemas.from_text([text], schemas[name])
+            for name, text, parsed in fields
+            if name in schemas and isinstance(parsed, int | float)
+        }
+
     def from_query(self, fields: Iterable[tuple[str, str]]) -> dict[str, Any]:
         return self.from_fields(fields)
 
