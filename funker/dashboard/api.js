@@ -21,22 +21,23 @@ function throwConnectionError(error, signal) {
   throw new ApiError(0, { message: "Funker isn’t responding.", hint: "`funker up` starts the controller, if it is down." });
 }
 
-// Calls a function with a JSON body, and returns the response. Throws `ApiError` if the gateway is unreachable.
-export async function call(name, body, signal) {
+// Calls a function, and returns the response. Throws `ApiError` if the gateway is unreachable.
+export async function call(name, { body, type, query }, signal) {
   const request = {
     method: "POST",
     body,
-    headers: { "content-type": "application/json", ...(key.get() && { authorization: `Bearer ${key.get()}` }) },
+    // A header can't have all characters, and a token that has others is merely wrong.
+    headers: { "content-type": type || "application/json", ...(key.get() && { authorization: `Bearer ${encodeURI(key.get())}` }) },
     signal,
   };
-  const response = await fetch(`/function/${encodeURIComponent(name)}`, request).catch((error) => throwConnectionError(error, signal));
+  const response = await fetch(`/function/${encodeURIComponent(name)}${query ? `?${query}` : ""}`, request).catch((error) => throwConnectionError(error, signal));
   if (response.status <= 500) dispatchEvent(new Event("connected"));
   return response;
 }
 
 // Returns the result of a built-in function: callBuiltin("page", {do: "functions"}). Throws `ApiError`.
 export async function callBuiltin(builtin, fields, signal) {
-  const response = await call(`funker.${builtin}`, JSON.stringify(fields), signal);
+  const response = await call(`funker.${builtin}`, { body: JSON.stringify(fields) }, signal);
   // A single job's input and results are parsed without rounding large numbers.
   // Error pages of proxies aren't JSON, and are ignored. A truncated success counts as a lost connection.
   const result = await response.text().then(builtin === "jobs" && fields.id ? parse : JSON.parse).catch((error) => (response.ok ? throwConnectionError(error, signal) : {}));

@@ -4,6 +4,7 @@ import { useEffect, useState } from "preact/hooks";
 import { callBuiltin, preload } from "./api.js";
 import { ControllerStatus } from "./components/controller-status.js";
 import { userName } from "./format.js";
+import { Placeholder } from "./components/loading.js";
 import { FunctionsPage, FUNCTION_LIST_QUERY } from "./views/functions.js";
 import { html } from "./html.js";
 import { findKey, key } from "./auth.js";
@@ -19,6 +20,8 @@ const CommandPalette = lazy(() => import("./components/command-palette.js").then
 const NodesPage = lazy(() => import("./views/nodes.js").then((module) => module.NodesPage));
 
 const TITLES = { jobs: "Jobs", nodes: "Nodes", call: "Call", job: "Job" };
+const START_OVERDUE_MS = 5000;
+const START_OVERDUE = { message: "The job service isn’t responding.", hint: "This page appears once it does. `funker ls` shows the controller’s state." };
 
 function App({ me: initialMe, signInError: initialError }) {
   const { page, name, query } = useRoute();
@@ -32,6 +35,8 @@ function App({ me: initialMe, signInError: initialError }) {
   };
   useEffect(() => {
     addEventListener("signed-out", signOut);
+    addEventListener("key-wanted", () => callBuiltin("page", { do: "me" }).then(key.offer, () => {}));
+    addEventListener("hashchange", () => currentRoute().page === "sign-in" && location.reload());
     addEventListener("keydown", (event) => {
       if (event.key !== "k" || !(event.ctrlKey || event.metaKey)) return;
       event.preventDefault();
@@ -115,7 +120,9 @@ async function start() {
   }
   const hasKey = !error && (await findKey());
   if (hasKey && !currentRoute().page) preload(...FUNCTION_LIST_QUERY);
+  const overdue = setTimeout(render, START_OVERDUE_MS, html`<main><${Placeholder} title="Funker" error=${START_OVERDUE} /></main>`, document.body);
   const me = hasKey ? await callBuiltin("page", { do: "me" }).catch((signInError) => void (error = signInError.message)) : null;
+  clearTimeout(overdue);
   render(html`<${App} me=${me} signInError=${error} />`, document.body);
 }
 

@@ -22,7 +22,9 @@ tabs.addEventListener("message", ({ data }) => {
     if (!key.get()) key.set(data.token);
     dispatchEvent(new Event("key-found"));
   }
-  if (data === "key?" && key.get() && performance.now() < lastResponseAt + MAX_RESPONSE_AGE_MS) tabs.postMessage({ token: key.get() });
+  if (data !== "key?" || !key.get()) return;
+  if (performance.now() < lastResponseAt + MAX_RESPONSE_AGE_MS) tabs.postMessage({ token: key.get() });
+  else dispatchEvent(new Event("key-wanted")); // a tab in the background hasn't asked Funker for a while
 });
 
 export const key = {

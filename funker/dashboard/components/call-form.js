@@ -1,36 +1,37 @@
-// A form for calling a function, generated from its handler's parameters. Empty fields use the handler's defaults.
+// A form for calling a function, generated from its handler's parameters. It sends only what the user has entered, as
+// text that the handler's annotations convert, like `funker call`. `repeated` is the request of a recorded call.
 // Inputs use `defaultValue`, because Preact would overwrite the user's typing with a `value`.
 import { useEffect, useRef, useState } from "preact/hooks";
 import { call } from "../api.js";
-import { asJson, duration, isJson, json, parse, pretty } from "../format.js";
+import { asJson, duration, json, parse, pretty } from "../format.js";
 import { html } from "../html.js";
 
 // If there are more optional fields than this, all of them are collapsed.
 const MAX_VISIBLE_OPTIONAL_FIELDS = 4;
+const TEXT_ARGUMENTS = "application/json; values=text";
 
-export function CallForm({ name, signature, initialInput, me }) {
+export function CallForm({ name, signature, repeated, me }) {
   const [result, setResult] = useState(null);
   const [phase, setPhase] = useState("");
   const button = useRef();
   useEffect(() => {
-    if (initialInput == null) return;
+    if (!repeated) return;
     button.current.scrollIntoView({ block: "center" });
     button.current.focus({ preventScroll: true });
   }, []);
-  const parameters = signature.takes_body ? null : signature.parameters;
-  const initialValues = parseOrEmpty(initialInput);
-  const optional = parameters?.filter((parameter) => !parameter.required && initialValues[parameter.name] === undefined) ?? [];
+  const parameters = signature.takes_body || repeated ? null : signature.parameters;
+  const optional = parameters?.filter((parameter) => !parameter.required) ?? [];
   const folded = optional.length > MAX_VISIBLE_OPTIONAL_FIELDS ? optional : [];
-  const field = (parameter) => html`<${Field} key=${parameter.name} parameter=${parameter} value=${initialValues[parameter.name]} />`;
+  const field = (parameter) => html`<${Field} key=${parameter.name} parameter=${parameter} />`;
   const send = async (event) => {
     event.preventDefault();
     // A call can have side effects, so it needs confirmation except on the local backend.
     if (me.backend !== "local" && phase !== "ask") return setPhase("ask");
-    const form = new FormData(event.target);
+    const request = parameters ? fromFields(new FormData(event.target), parameters) : fromBody(event.target.elements.body, repeated);
     setPhase("busy");
     const startedAt = performance.now();
     try {
-      const response = await call(name, parameters ? values(parameters, form) : asJson(form.get("body") || "{}"));
+      const response = await call(name, request);
       const text = await response.text();
       setResult({ status: response.status, text, id: response.headers.get("x-call-id"), took: performance.now() - startedAt });
     } catch (error) {
@@ -45,7 +46,8 @@ export function CallForm({ name, signature, initialInput, me }) {
         ${parameters?.filter((parameter) => !folded.includes(parameter)).map(field)}
         ${folded.length > 0 && html`<details><summary>${folded.length} optional</summary>${folded.map(field)}</details>`}
         ${parameters?.length === 0 && html`<p class="soft">This function takes no input.</p>`}
-        ${!parameters && html`<label for="body">Input, as JSON or text</label><textarea id="body" name="body" rows="4" spellcheck=${false} defaultValue=${initialInput ?? ""}></textarea>`}
+        ${repeated?.query && html`<p class="soft">With the query <code>${repeated.query}</code></p>`}
+        ${!parameters && html`<label for="body">Input, as JSON or text</label><textarea id="body" name="body" rows="4" spellcheck=${false} defaultValue=${repeated?.body ?? ""}></textarea>`}
         ${phase === "ask"
           ? html`<span class="confirm" role="group"><span>This calls the function in production.</span><button class="main">Call now</button><button type="button" onClick=${() => setPhase("")}>Cancel</button></span>`
           : html`<button ref=${button} disabled=${phase === "busy"}>${phase === "busy" ? "Waiting for the result …" : "Call"}</button>`}
@@ -62,36 +64,29 @@ const parseOrEmpty = (text) => {
   }
 };
 
-// Returns a value as a field shows it. A string that is valid JSON is quoted, unless the field takes text.
-function fieldText(value, type) {
-  if (value == null) return "";
-  const serialized = json(value);
-  return serialized[0] === '"' && (takesText(type) || !isJson(value)) ? value : serialized;
-}
-
-function Field({ parameter: { name, type, required, default: defaultValue }, value }) {
+function Field({ parameter: { name, type, required, default: defaultValue } }) {
   const id = `field-${name}`;
-  const isNumber = type === "int" || type === "float";
-  if (type === "bool") return html`<label class="check"><input type="checkbox" name=${name} defaultChecked=${value ?? defaultValue} /> ${name}</label>`;
+  const placeholder = defaultValue == null ? "" : typeof defaultValue === "string" && json(defaultValue)[0] === '"' ? defaultValue : json(defaultValue);
   return html`
     <label for=${id}>${name} <span class="soft">${[type, !required && "optional"].filter(Boolean).join(", ")}</span></label>
-    <input id=${id} name=${name} required=${required} defaultValue=${fieldText(value, type)} placeholder=${fieldText(defaultValue, type)}
-      onInput=${(event) => takesJson(type) && event.target.setCustomValidity(isJson(event.target.value || "0") ? "" : `${type} is written as JSON, such as ["a", 1] or {"a": 1}.`)}
-      type=${isNumber ? "number" : "text"} step=${type === "float" ? "any" : undefined} autocomplete="off" spellcheck=${false} />`;
+    ${type === "bool"
+      ? html`<select id=${id} name=${name} required=${required}>
+          <option value="">${required ? "" : `default${placeholder && `: ${placeholder}`}`}</option><option>true</option><option>false</option>
+        </select>`
+      : html`<input id=${id} name=${name} required=${required} placeholder=${placeholder} autocomplete="off" spellcheck=${false} />`}`;
 }
 
-const takesText = (type) => /^(str|Optional\[str\]|str \| None|None \| str)$/.test(type);
-const takesJson = (type) => /^(list|dict|tuple|set|frozenset|sequence|mapping|iterable)\b/i.test(type);
+// Each text keeps its spelling. Quotes mark a string only where no annotation says what the text is.
+function fromFields(form, parameters) {
+  const member = ({ name, type }, text = form.get(name)) => `${JSON.stringify(name)}: ${type && text.trim()[0] === '"' ? JSON.stringify(text) : asJson(text)}`;
+  const entered = parameters.filter(({ name }) => form.get(name));
+  return { body: `{${entered.map((parameter) => member(parameter)).join(", ")}}`, type: TEXT_ARGUMENTS };
+}
 
-// Builds the JSON input. Numbers are copied as typed, because JavaScript would round large ones.
-function values(parameters, form) {
-  const entries = [];
-  for (const { name, type } of parameters) {
-    const text = form.get(name);
-    const value = type === "bool" ? `${text !== null}` : text && (takesText(type) ? JSON.stringify(text) : asJson(text));
-    if (value) entries.push(`${JSON.stringify(name)}: ${value}`);
-  }
-  return `{${entries.join(", ")}}`;
+// A text area changes line breaks, so an unedited input is sent as it was recorded.
+function fromBody({ value, defaultValue }, repeated) {
+  if (!repeated) return { body: asJson(value || "{}") };
+  return value === defaultValue.replace(/\r\n?/g, "\n") ? repeated : { ...repeated, body: value };
 }
 
 function CallResult({ result }) {

@@ -70,6 +70,6 @@ export function Versions({ fn, me, reload }) {
             ${n > 0 && !version.given_up && version.number !== fn.versions[0].repeats && html`<${Rollback} name=${fn.name} version=${version} me=${me} reload=${reload} />`}
           </li>`)}
       </ol>
-      ${!me.may.deploy && fn.versions.length > 1 && html`<p class="soft hint">To roll back: <code>funker rollback ${fn.name} VERSION</code></p>`}
+      ${!me.may.deploy && fn.versions.length > 1 && html`<p class="soft hint">To roll back: <code>funker rollback ${fn.name} VERSION</code>. Buttons appear here after <code>funker up --remote-deploy</code>.</p>`}
     </section>`;
 }

@@ -11,6 +11,8 @@ import { Timeline } from "../components/timeline.js";
 
 // Recorded inputs and results are truncated to this size.
 const MAX_SAMPLE_BYTES = 4096;
+// A finished call doesn't change, but its page has to notice an outage and the recovery.
+const POLL_INTERVAL_S = 5;
 
 export function CallPage({ id, me }) {
   if (/^[0-9a-f]{4,32}$/.test(id)) return html`<${Call} key=${id} id=${id} me=${me} />`;
@@ -18,7 +20,7 @@ export function CallPage({ id, me }) {
 }
 
 function Call({ id, me }) {
-  const { value: call, error } = useQuery("page", { do: "call", id });
+  const { value: call, error } = useQuery("page", { do: "call", id }, POLL_INTERVAL_S);
   if (!call) return html`<${Placeholder} title="Call" error=${error} />`;
   const isError = call.outcome !== "ok", sample = call.contents ?? {};
   const job = call.source?.split(":")[1];
@@ -32,7 +34,7 @@ function Call({ id, me }) {
         ${call.method && html`<p class="request"><b class="status ${call.status >= 500 ? "failing" : ""}">${call.status ?? "–"}</b> <code>${call.method} ${call.path}</code></p>`}
         <p class="soft">${details(call).filter(Boolean).join(" · ")}${job && me.may.jobs && html` · <a href="#/job/${job}">its job</a>`} · <${Copy} text=${call.id} /></p>
       </div>
-      ${!isProxied && html`<a class="button" href="#/function/${call.function}?input=${encodeURIComponent(asJson(sample))}">Call it again</a>`}
+      ${isRepeatable(call) && html`<a class="button" href="#/function/${call.function}?${new URLSearchParams({ body: sample.input, type: sample.input_type, query: sample.query })}">Call it again</a>`}
     </div>
     <${Timeline} calls=${call.tree} id=${call.id} />
     ${isProxied ? html`<${ProxiedRequest} call=${call} me=${me} />` : html`<div class="halves">
@@ -58,8 +60,11 @@ function ProxiedRequest({ call, me }) {
 const NOT_RECORDED = html`Not recorded. <code>funker deploy --record</code> records the first 4 kB of a function’s inputs and results, for keys that may use <code>funker.fleet</code>.`;
 const HIDDEN = html`Only keys that may use <code>funker.fleet</code> see it.`;
 
-// Returns the input for the call form. A query string is converted to JSON.
-const asJson = ({ input, query }) => input || (query ? JSON.stringify(Object.fromEntries(new URLSearchParams(query))) : "");
+// Whether the record has the call's whole input. The gateway would drop the types that Python sends beside its JSON.
+function isRepeatable({ contents: sample, body_size }) {
+  const isWhole = sample?.input != null && new Blob([sample.input]).size === (body_size ?? 0) && sample.query.length < MAX_SAMPLE_BYTES;
+  return isWhole && !sample.input_type.includes("funker-types=");
+}
 
 function details(call) {
   const source = (call.source ?? "call").split(":")[0];

@@ -40,7 +40,7 @@ export function FunctionPage({ name, query, me }) {
       <aside>
         <${Versions} fn=${fn} me=${me} reload=${reload} />
         <${Settings} fn=${fn} me=${me} />
-        ${!fn.adopted && !isApp(fn) && html`<${CallForm} key=${query.get("input")} name=${name} signature=${fn.signature} initialInput=${query.get("input")} me=${me} />`}
+        ${!fn.adopted && !isApp(fn) && html`<${CallForm} key=${query.get("body")} name=${name} signature=${fn.signature} repeated=${query.has("body") && Object.fromEntries(query)} me=${me} />`}
       </aside>
     </div>`;
 }

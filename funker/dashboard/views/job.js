@@ -15,7 +15,8 @@ export function JobPage({ id }) {
   const { value: steps, reload: reloadSteps } = useQuery("jobs", { do: "steps", id }, 2);
   if (!job) return html`<${Placeholder} title="Job" error=${error} />`;
   const reload = () => Promise.all([reloadJob(), reloadSteps()]);
-  const details = [clock(seconds(job.created_at)), SOURCES[job.source.split(":")[0]], job.idempotency_key && `key ${job.idempotency_key}`, job.share && `concurrency key ${job.share}`];
+  const isDelayed = job.state === "waiting" && seconds(job.due_at) > Date.now() / 1000;
+  const details = [clock(seconds(job.created_at)), isDelayed && `due ${clock(seconds(job.due_at))}`, SOURCES[job.source.split(":")[0]], job.idempotency_key && `key ${job.idempotency_key}`, job.share && `concurrency key ${job.share}`];
   const { message = "", traceback = "" } = job.failure ?? {};
   return html`
     <div class="head">
@@ -34,7 +35,7 @@ export function JobPage({ id }) {
       <${TextSection} title="Input" text=${displayText(job.input)} none="The input is empty or binary." />
       ${job.failure
         ? html`<${TextSection} title="Error" text=${traceback.includes(message) ? traceback.trim() : `${message}\n\n${traceback}`.trim()} bad />`
-        : html`<${TextSection} title="Result" text=${displayText(job)} none=${job.state === "done" ? "The result is empty or binary." : "No result yet."} />`}
+        : html`<${TextSection} title="Result" text=${displayText(job)} none=${job.state === "done" ? "The result is empty or binary." : job.state === "cancelled" ? "None: the job was cancelled." : "No result yet."} />`}
     </div>
     ${job.failure && displayText(job) && html`<${TextSection} title="Response" text=${displayText(job)} />`}
     ${job.calls.length > 0 && html`
@@ -58,6 +59,7 @@ function Step({ step, job, reload }) {
   const acceptsSignal = isUnknown || (state === "waiting" && kind === "wait" && !isJobFinished);
   const label = failure?.has_run ? "has run" : step.may_have_run ? "may have run" : step.may_be_unread ? "may be unread" : { dead: "failed", waiting: kind === "sleep" ? "sleeping" : "waiting" }[state] ?? state;
   const detail = failure?.message ?? step.omitted ?? (state === "waiting" && until ? `until ${clock(seconds(until), { isBrief: true })}` : step.value === null ? "" : displayText(step));
+  const shown = `${asJson(typed).trim()[0] === '"' ? "the text " : ""}${asJson(typed)}`;
   const action = async () => {
     const { is_new } = await callBuiltin("jobs", { do: isUnknown ? "record" : "answer", id: job.id, name, body: base64(asJson(typed)) });
     if (!is_new) throw new Error("Ignored, because another value came first");
@@ -71,7 +73,7 @@ function Step({ step, job, reload }) {
       ${acceptsSignal ? html`
         <span class="confirm">
           <input aria-label="${isUnknown ? "Result" : "Signal value"} for ${name}, as JSON or text" value=${typed} onInput=${(event) => setTyped(event.target.value)} />
-          <${Confirm} main text=${isUnknown ? "Record" : "Signal"} prompt=${isUnknown ? "A retry then skips the step." : "Only the first signal counts."} action=${action} />
+          <${Confirm} main text=${isUnknown ? "Record" : "Signal"} prompt=${isUnknown ? `Record ${shown}? A retry then skips the step.` : `Send ${shown}? Only the first signal counts.`} action=${action} />
         </span>`
         : html`<span class="soft">${ended_at && kind && duration(1000 * (seconds(ended_at) - seconds(begun_at)))}</span>`}
     </li>`;

@@ -1,5 +1,5 @@
 // The view of all jobs: permanently failed jobs grouped by error, schedules, and the latest jobs.
-import { useRef } from "preact/hooks";
+import { useEffect, useRef } from "preact/hooks";
 import { callBuiltin, useQuery } from "../api.js";
 import { ToggleGroup } from "../components/toggle-group.js";
 import { clock, date } from "../clock.js";
@@ -14,6 +14,8 @@ const STATE_LABELS = { dead: "failed", lost: "may have run" };
 export const SOURCES = { call: "submitted", event: "by an event", schedule: "by its schedule", callback: "a callback" };
 const DEFAULT_ROWS = 30;
 const MAX_ROWS = 1000;
+// The job service groups only this many failed jobs of each state.
+const MAX_GROUPED_JOBS = 1000;
 // A search is expensive for the job store, so it is debounced and polled less often.
 const SEARCH_DEBOUNCE_MS = 250;
 const SEARCH_POLL_INTERVAL_S = 20;
@@ -23,7 +25,10 @@ export const stateOf = (job) => job.says || (STATE_LABELS[job.state] ?? job.stat
 
 export function JobsPage({ query, me }) {
   const [state, search, name] = ["state", "search", "function"].map((param) => query.get(param) ?? "");
-  const limit = intParam(query, "rows", DEFAULT_ROWS, MAX_ROWS), typing = useRef();
+  const limit = intParam(query, "rows", DEFAULT_ROWS, MAX_ROWS), typing = useRef(), searchBox = useRef();
+  useEffect(() => {
+    if (searchBox.current && searchBox.current !== document.activeElement) searchBox.current.value = search; // after a link or Back
+  }, [search, name]);
   const type = ({ target }) => {
     clearTimeout(typing.current);
     typing.current = setTimeout(() => target.isConnected && setParams({ search: target.value, rows: 0 }), SEARCH_DEBOUNCE_MS);
@@ -35,12 +40,13 @@ export function JobsPage({ query, me }) {
   const { value: jobs, error: listError, reload: relist } = useQuery("jobs", listRequest, search ? SEARCH_POLL_INTERVAL_S : 2);
   if (!counts || !failures || !schedules || !jobs) return html`<${Placeholder} title="Jobs" error=${error ?? listError} />`;
   const reload = () => [recount, regroup, reschedule, relist].forEach((reloadQuery) => reloadQuery());
-  const failed = counts.dead + counts.lost;
+  const failed = counts.dead + counts.lost, grouped = failures.reduce((sum, { ids }) => sum + ids.length, 0);
   const busy = [counts.waiting && `${counts.waiting.toLocaleString()} waiting`, counts.running && `${counts.running.toLocaleString()} running`].filter(Boolean);
   return html`
     <h1>${failed ? `${count(failed, "job")} failed permanently` : me.may.fleet ? "No job has failed" : "None of your jobs has failed"}</h1>
     <p class="soft">${busy.join(", ") || "Nothing is waiting or running"}</p>
     ${failures.length > 0 && html`<ul class="failures">${failures.map((group) => html`<${Failure} key=${group.function + group.error} group=${group} reload=${reload} />`)}</ul>`}
+    ${grouped >= MAX_GROUPED_JOBS && grouped < failed && html`<p class="soft">The groups have only the latest ${count(grouped, "job")}. <code>funker jobs ls --state dead</code> lists all.</p>`}
     <section>
       <h2>Schedules</h2>
       ${schedules.length ? html`<ul class="lines schedules">${schedules.map((schedule) => html`<${Schedule} key=${schedule.function} schedule=${schedule} reload=${reload} />`)}</ul>`
@@ -49,7 +55,7 @@ export function JobsPage({ query, me }) {
     <section>
       <div class="head">
         <h2>Latest jobs${name && html` of ${name} <button class="plain clear" aria-label="Jobs of all functions" onClick=${() => setParams({ function: "", search: "" })}>×</button>`}</h2>
-        <input type="search" key=${name} placeholder="Input, key or error" aria-label="Search jobs" maxlength="500" defaultValue=${search} onInput=${type} />
+        <input type="search" ref=${searchBox} placeholder="Input, key or error" aria-label="Search jobs" maxlength="500" defaultValue=${search} onInput=${type} />
         <${ToggleGroup} label="Filter jobs" choices=${STATES} value=${state} onChange=${(state) => setParams({ state, rows: 0 })} />
       </div>
       ${jobs.length ? html`<ul class="lines jobs">${jobs.map((job) => html`<${Job} key=${job.id} job=${job} reload=${reload} />`)}</ul>`

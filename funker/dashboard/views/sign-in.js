@@ -13,6 +13,7 @@ export function SignIn({ loadUser, signInError }) {
     await tryKey();
   };
   useEffect(() => {
+    if (key.get() && !signInError) tryKey(); // another tab has sent it just now
     addEventListener("key-found", tryKey);
     return () => removeEventListener("key-found", tryKey);
   }, []);

@@ -96,15 +96,16 @@ def _activity(job: Job) -> str:
 def failures(jobs: Iterable[Job]) -> list[dict[str, Any]]:
     """Group failed jobs by function and error, newest first.
 
-    Numbers in error messages are ignored when grouping, because they vary between jobs.
+    Numbers in error messages are ignored when grouping, because they vary between jobs. The status
+    of a response isn't.
     """
-    groups: dict[tuple[str, str], dict[str, Any]] = {}
+    groups: dict[tuple[str, str, str], dict[str, Any]] = {}
     for job in sorted(jobs, key=lambda job: -(job.ended_at or 0.0)):
         error = json.loads(job.error) if job.error else {"code": job.state, "message": ""}
         first_line = error["message"].partition("\n")[0]
         text = first_line if error["code"] == "function_error" else f"{error['code']}: {first_line}"
         group = groups.setdefault(
-            (job.function, _NUMBER.sub("0", text)),
+            (job.function, _NUMBER.sub("0", text), text if has_response(job) else ""),
             {
                 "function": job.function,
                 "error": text,

@@ -56,8 +56,8 @@ def test_a_call_s_page_shows_its_nested_calls_input_and_error(
     expect(page.get_by_text('"cart": "x3"')).to_be_visible()
     expect(page.get_by_text("warehouse 'berlin'").first).to_be_visible()
     page.get_by_role("link", name="Call it again").click()
-    expect(page.get_by_label("cart")).to_have_value("x3")
-    page.get_by_label("cart").fill("c9")
+    expect(page.get_by_label("Input")).to_have_value(re.compile('"cart": ?"x3"'))
+    page.get_by_label("Input").fill('{"cart": "c9"}')
     page.get_by_role("button", name="Call", exact=True).click()
     expect(page.get_by_text('"order": "o-c9"')).to_be_visible()
     page.get_by_role("link", name="see the call").click()
@@ -270,25 +270,3 @@ def test_polling_stops_immediately_at_sign_out(
     page = open_dashboard(shop, token)
     page.locator(".functions .row").first.wait_for()
     assert page.get_by_role("button", name="Sign out").evaluate(SIGN_OUT_AND_POLL) == []
-
-
-def test_a_form_sends_what_was_typed(shop: Shop, open_dashboard: OpenDashboard, token: str) -> None:
-    code = (
-        "def handle(id, price: str | None = None, sizes: list[int] = []): return [id, price, sizes]"
-    )
-    shop.deploy("typed", code)
-    page = open_dashboard(shop, token, "function/typed")
-    page.get_by_label("id").fill("12345678901234567890")
-    page.get_by_label("price").fill("0.50")
-    page.get_by_label("sizes").fill("1, 2")
-    page.get_by_role("button", name="Call", exact=True).click()
-    assert "JSON" in page.get_by_label("sizes").evaluate("field => field.validationMessage")
-    page.get_by_label("sizes").fill("[1, 2]")
-    page.get_by_role("button", name="Call", exact=True).click()
-    response = page.locator(".call-form pre")
-    expect(response).to_contain_text('"0.50"')
-    assert "12345678901234567890" in response.inner_text()
-    page.get_by_role("link", name="see the call").click()
-    page.get_by_role("link", name="Call it again").click()
-    expect(page.get_by_label("id")).to_have_value("12345678901234567890")
-    expect(page.get_by_label("price")).to_have_value("0.50")

@@ -1,0 +1,174 @@
+"""The dashboard sends what its user has meant, and recovers from outages and sign-outs."""
+
+from __future__ import annotations
+
+import json
+import re
+
+import pytest
+from playwright.sync_api import Page, expect
+
+from tests.integration.dashboard.conftest import ALL_RIGHTS
+from tests.integration.dashboard.shop import Shop
+from tests.integration.local.conftest import TemporaryMachine
+from tests.integration.local.test_false_reports import RESPONDS, stalled
+from tests.waiting import until
+
+TYPED = """
+import decimal
+from typing import Annotated, Literal
+from pydantic import Field
+import funker
+
+SAFE = True
+
+@funker.typed
+def handle(
+    days: int = 0,
+    dry_run: bool = Field(default=True),
+    safe: bool = SAFE,
+    zip: Annotated[str, Field(min_length=5)] = "none!",
+    size: Literal["S", "1"] = "S",
+    price: decimal.Decimal = decimal.Decimal(0),
+    sizes: list[int] = [],
+):
+    return repr((days, dry_run, safe, zip, size, str(price), sizes))
+"""
+PLAIN = "def handle(id=None, text: str = ''): return repr((id, text))"
+
+
+@pytest.fixture(scope="module")
+def shop():
+    with TemporaryMachine() as machine:
+        shop = Shop(machine)
+        machine.backend.up({"FUNKER_HTTP": str(shop.port)})
+        shop.admin = shop.token("ann", *ALL_RIGHTS)
+        shop.deploy("plain", PLAIN, "--record")
+        yield shop
+
+
+def result_of_call(page: Page) -> str:
+    page.get_by_role("button", name="Call", exact=True).click()
+    expect(page.locator(".call-status")).to_contain_text("Succeeded")
+    return page.locator(".call-form pre").inner_text()
+
+
+def call_id(shop, *words):
+    return shop.machine.funker("call", *words, "--verbose").stderr.split()[1]
+
+
+def test_a_form_sends_only_what_was_entered_as_it_was_typed(shop, open_dashboard):
+    shop.deploy("typed", TYPED, "--preload")
+    page = open_dashboard(shop, shop.admin, "function/typed")
+    page.get_by_text("7 optional").click()
+    price = "1234567890.123456789012"
+    for name, text in {"days": "010", "zip": "10115", "size": "1", "price": price}.items():
+        page.locator(f"[name={name}]").fill(text)
+    page.locator("[name=sizes]").fill("[1, 2]")
+    assert result_of_call(page) == repr((10, True, True, "10115", "1", price, [1, 2]))
+
+    page.reload()
+    page.get_by_text("7 optional").click()
+    page.locator("[name=dry_run]").select_option("false")
+    assert result_of_call(page) == repr((0, False, True, "none!", "S", "0", []))
+
+
+@pytest.mark.parametrize(
+    ("id", "text", "expected"),
+    [
+        ("12345678901234567890", "0.50", (12345678901234567890, "0.50")),
+        ('"1"', '"a"', ("1", '"a"')),
+    ],
+)
+def test_quotes_mark_a_string_only_without_an_annotation(shop, open_dashboard, id, text, expected):
+    page = open_dashboard(shop, shop.admin, "function/plain")
+    page.locator("[name=id]").fill(id)
+    page.locator("[name=text]").fill(text)
+    assert result_of_call(page) == repr(expected)
+    page.get_by_role("link", name="see the call").click()
+    page.get_by_role("link", name="Call it again").click()
+    assert result_of_call(page) == repr(expected)
+
+
+def test_call_it_again_sends_the_same_input_or_is_not_offered(shop, open_dashboard):
+    arguments = {"id": None, "text": "two\r\nlines"}
+    body = json.dumps(arguments, indent=1).replace("\n", "\r\n")
+    page = open_dashboard(shop, shop.admin, f"call/{call_id(shop, 'plain', '--data', body)}")
+    page.get_by_role("link", name="Call it again").click()
+    assert result_of_call(page) == repr((None, "two\r\nlines"))
+
+    page.goto(f"{shop.url}/#/call/{call_id(shop, 'plain', 'text=' + 6000 * 'x')}")
+    expect(page.get_by_text("the first 4 kB").first).to_be_visible()
+    expect(page.get_by_role("link", name="Call it again")).to_have_count(0)
+
+
+def test_a_signal_shows_the_value_that_it_will_send(shop, open_dashboard):
+    shop.deploy("order", "import funker\ndef handle(): return funker.wait_for('ok', within='1h')")
+    job = shop.machine.funker.ok("submit", "order").stdout.strip()
+    page = open_dashboard(shop, shop.admin, f"job/{job}")
+    page.get_by_label("Signal value").fill("False")
+    page.get_by_role("button", name="Signal").click()
+    expect(page.get_by_role("group")).to_contain_text('Send the text "False"?')
+    page.get_by_label("Signal value").fill("false")
+    expect(page.get_by_role("group")).to_contain_text("Send false?")
+
+
+def test_a_job_says_when_it_is_due_and_that_it_was_cancelled(shop, open_dashboard):
+    job = shop.machine.funker.ok("submit", "plain", "--delay", "1h").stdout.strip()
+    page = open_dashboard(shop, shop.admin, f"job/{job}")
+    expect(page.locator(".head")).to_contain_text("due ")
+    shop.machine.funker.ok("jobs", "cancel", job)
+    expect(page.get_by_text("the job was cancelled")).to_be_visible()
+
+
+def test_failed_jobs_are_grouped_by_their_status(shop, open_dashboard):
+    shop.deploy("responds", RESPONDS)
+    for status in (404, 500, 500, 401):
+        shop.machine.funker.ok("submit", "responds", f"status={status}")
+    page = open_dashboard(shop, shop.admin, "jobs")
+    expect(page.get_by_role("heading", level=1)).to_contain_text("4 jobs failed")
+    expect(page.locator(".failures li")).to_have_count(3)
+    expect(page.locator(".failures li", has_text="500")).to_contain_text("2 jobs")
+
+
+def test_the_link_to_all_jobs_empties_the_search_box(shop, open_dashboard):
+    page = open_dashboard(shop, shop.admin, "jobs?search=word")
+    expect(page.get_by_label("Search jobs")).to_have_value("word")
+    page.get_by_role("link", name="Jobs", exact=True).click()
+    expect(page.get_by_label("Search jobs")).to_have_value("")
+
+
+def test_a_new_tab_is_signed_in_by_one_that_has_long_been_in_the_background(shop, open_dashboard):
+    page = open_dashboard(shop, shop.admin)
+    page.evaluate("Object.defineProperty(document, 'hidden', {value: true})")
+    page.wait_for_timeout(12_000)
+    tab = page.context.new_page()
+    tab.goto(shop.url)
+    expect(tab.get_by_role("button", name="Sign out")).to_be_visible()
+
+
+def test_a_new_address_signs_a_tab_in_again(shop, open_dashboard):
+    page = open_dashboard(shop, shop.admin)
+    page.get_by_role("button", name="Sign out").click()
+    page.goto(re.findall(r"http\S+", shop.machine.funker.ok("open", "--no-browser").stdout)[0])
+    expect(page.get_by_role("button", name="Sign out")).to_be_visible()
+
+
+def test_a_token_with_a_curly_quote_is_wrong(shop, open_url, console):
+    console.expected_statuses = (403,)
+    page = open_url(shop.url)
+    page.get_by_label("Or enter a token").fill(f"\u201c{shop.admin}")
+    page.get_by_role("button", name="Sign in").click()
+    expect(page.get_by_role("alert")).to_contain_text("this key is unknown")
+
+
+def test_a_call_s_page_reports_an_outage_and_recovers(shop, open_dashboard, console):
+    console.expected_statuses = (502, 503, 504)
+    page = open_dashboard(shop, shop.admin, f"call/{call_id(shop, 'plain')}")
+    heading = page.get_by_role("heading", level=1)
+    expect(heading).to_contain_text("plain succeeded")
+    with stalled(until(lambda: shop.machine.controller().get("jobs"), "the job service")):
+        expect(page.get_by_text("Disconnected")).to_be_visible()
+        page.reload()
+        expect(page.get_by_role("alert")).to_contain_text("responding")
+    expect(heading).to_contain_text("plain succeeded")
