@@ -81,10 +81,15 @@ def result_of(outcome: Result | Error) -> Result:
     return outcome
 
 
+def has_failed(outcome: Result | Error) -> bool:
+    """Return whether an outcome is an error, or a response with a status of 400 or more."""
+    return isinstance(outcome, Error) or bool(outcome.http and outcome.http["status"] >= 400)
+
+
 def decode_result(outcome: Result | Error, function: str = "") -> Any:
     """Return what `function` returned, or raise the call's `CallError`, also for a status."""
     result = result_of(outcome)
-    if result.http and result.http["status"] >= 400:
+    if has_failed(result):
         from funker.client.failed_responses import error_of
 
         raise error_of(result, function)

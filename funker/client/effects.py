@@ -10,13 +10,14 @@ from __future__ import annotations
 import contextlib
 import importlib
 import json
+import math
 import os
 import sys
 import threading
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Collection, Iterator
 from contextvars import copy_context
 from types import FrameType
-from typing import Any, TypeVar, cast
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, cast
 
 from funker.client import call_context
 from funker.client.call_context import RunningJob
@@ -25,6 +26,9 @@ from funker.client.early_effects import EarlyEffect, Effect, unrecordable
 from funker.client.transport import pool
 from funker.protocol.errors import CallError, FunkerError
 from funker.protocol.messages import Error, Result
+
+if TYPE_CHECKING:
+    from concurrent.futures import Future
 
 T = TypeVar("T")
 
@@ -45,19 +49,53 @@ def run(describe: Describe, send: Send[Result | Error]) -> Result | Error:
         return send("")
     effect = _located(describe())
     if (item := job.early_effects.add(effect)) is None:
-        return cast("Result | Error", _workflow().start(effect, send)())
+        return cast("Result | Error", _workflow().wait(_workflow().start(effect, send)))
     return _in_turn(item, _send_early(job, item, send))
 
 
-def start(describe: Describe, send: Send[Result | Error]) -> Callable[[], Result | Error]:
-    """Like `run`, but in a thread. Returns a function that waits for the outcome."""
+class Started(NamedTuple):
+    """An effect that `start` has begun. A workflow's has only an `operation`."""
+
+    future: Future[Result | Error] | None = None
+    item: EarlyEffect | None = None
+    operation: Any = None
+
+    def outcome(self) -> Result | Error:
+        """Wait for the outcome."""
+        if self.future is None:
+            return cast("Result | Error", _workflow().wait(self.operation))
+        outcome = self.future.result()
+        return outcome if self.item is None else _in_turn(self.item, outcome)
+
+
+def start(describe: Describe, send: Send[Result | Error]) -> Started:
+    """Like `run`, but in a thread."""
     if (job := _recording_job()) is None:
-        return pool.threads().submit(copy_context().run, send, "").result
+        return Started(pool.threads().submit(copy_context().run, send, ""))
     effect = _located(describe())
     if (item := job.early_effects.add(effect)) is None:
-        return cast("Callable[[], Result | Error]", _workflow().start(effect, send))
-    future = pool.threads().submit(copy_context().run, _send_early, job, item, send)
-    return lambda: _in_turn(item, future.result())
+        return Started(operation=_workflow().start(effect, send))
+    return Started(pool.threads().submit(copy_context().run, _send_early, job, item, send), item)
+
+
+def first_ended(started: Collection[Started]) -> Started:
+    """Wait for one of these effects to end. In a job, each replay gets the same one."""
+    from concurrent.futures import FIRST_COMPLETED, wait
+
+    operations = {each.item.operation if each.item else each.operation: each for each in started}
+    if None not in operations:
+        return operations[_workflow().first_delivered([*operations])]
+    # These have ended before the job's first step, if it has had one.
+    futures = {
+        each.future: each
+        for each in started
+        if each.future and not (each.item and each.item.operation)
+    }
+    ended = [futures[future] for future in wait(futures, return_when=FIRST_COMPLETED).done]
+    if ended[0].item is None:
+        return ended[0]
+    # An effect gets its sequence number a moment before its future is done.
+    return min(futures.values(), key=lambda each: (each.item and each.item.sequence) or math.inf)
 
 
 async def run_async(describe: Describe, send: Send[Awaitable[Result | Error]]) -> Result | Error:

@@ -8,7 +8,13 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from funker.client import effects
-from funker.client.call_encoding import NOTHING, decode_result, encode_arguments, request
+from funker.client.call_encoding import (
+    NOTHING,
+    decode_result,
+    encode_arguments,
+    has_failed,
+    request,
+)
 from funker.client.caller_settings import max_body, name_in_environment, own_service
 from funker.client.caller_warnings import warn_caller
 from funker.client.early_effects import Effect
@@ -32,6 +38,8 @@ Begin = Callable[..., Awaitable[Any]]
 
 #: Default number of concurrent calls in `map`.
 DEFAULT_MAP_CONCURRENCY = 16
+#: While `map` waits for a slow call, it holds at most this many results for each concurrent call.
+MAP_LEAD = 16
 
 
 def call(name: str, /, **kwargs: Any) -> Any:
@@ -178,14 +186,22 @@ class Function(NamedTuple):
         other value as the only argument. The first error is raised, and cancels all running calls.
         """
         cancel = threading.Event()
-        pending: collections.deque[Callable[[], Result | Error]] = collections.deque()
+        pending: collections.deque[effects.Started] = collections.deque()
+        running: set[effects.Started] = set()
         try:
             for value in values:
                 pending.append(effects.start(*self._as_effect(value, {}, cancel)))
-                if len(pending) >= concurrency:
-                    yield decode_result(pending.popleft()(), self.name)
+                running.add(pending[-1])
+                if len(running) >= concurrency:
+                    running.remove(ended := effects.first_ended(running))
+                    if has_failed(ended.outcome()):
+                        break  # raised below, after the results that precede it
+                if len(pending) >= MAP_LEAD * concurrency:
+                    running.discard(pending[0])
+                while pending and pending[0] not in running:
+                    yield decode_result(pending.popleft().outcome(), self.name)
             while pending:
-                yield decode_result(pending.popleft()(), self.name)
+                yield decode_result(pending.popleft().outcome(), self.name)
         finally:
             cancel.set()
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextvars
 import hashlib
 import threading
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Sequence
 from typing import TYPE_CHECKING, NoReturn, cast
 
 from funker.client import call_context, effects
@@ -38,8 +38,8 @@ def records_effects() -> bool:
     return run.records_effects()
 
 
-def start(effect: Effect, send: effects.Send[Result | Error]) -> Callable[[], Result | Error]:
-    """Begin an effect, and return a function that waits for its outcome."""
+def start(effect: Effect, send: effects.Send[Result | Error]) -> Operation:
+    """Begin an effect."""
     run = _run()
     drive(flows.refuse_if_closed(run))
     operation = effect_steps.operation_of(effect)
@@ -55,7 +55,7 @@ def start(effect: Effect, send: effects.Send[Result | Error]) -> Callable[[], Re
 
     operation.launch = lambda: pool.threads().submit(context.run, send_and_report)
     run.reach(operation)
-    return lambda: cast("Result | Error", drive(_outcome_flow(run, operation)))
+    return operation
 
 
 async def run_async(
@@ -96,9 +96,19 @@ async def run_async(
             future.cancel()
 
 
-def wait(operation: Operation) -> None:
-    """Block until it is the turn of an effect that began before the job's first step."""
-    drive(_outcome_flow(_run(), operation))
+def wait(operation: Operation) -> Result | Error:
+    """Block until it is the turn of an effect, and return its outcome."""
+    return cast("Result | Error", drive(_outcome_flow(_run(), operation)))
+
+
+def first_delivered(operations: Sequence[Operation]) -> Operation:
+    """Block until it is the turn of one of these effects, and return the earliest."""
+    run = _run()
+    run.wait(operations)
+    if run.is_closed:
+        flows.unwind(run)
+    delivered = [each for each in operations if each.is_delivered]
+    return min(delivered, key=lambda each: each.entry["sequence"] if each.entry else 0)
 
 
 async def wait_async(operation: Operation) -> None:
