@@ -38,7 +38,7 @@ ALONE = "benchmarks.echo.gateway"
 
 def measure(report: Report, *, seconds: float) -> None:
     with LocalRig() as rig:
-        rig.function("add", replicas=1, isolation="process", slots=SLOTS)
+        rig.function("add", replicas=1, isolation="process", preload=True, slots=SLOTS)
         with serving(GATEWAY, rig.environment) as gateway, serving(ALONE, rig.environment) as alone:
             latency(report, rig, gateway, alone)
             rate(report, rig, gateway, seconds)

@@ -28,7 +28,7 @@ def submits(report: Report, directory: Path, seconds: float) -> None:
     ours = []
     bare = []
     with LocalRig() as rig:
-        rig.function("add", replicas=1, isolation="process")
+        rig.function("add", replicas=1, isolation="process", preload=True)
         for turn in range(TURNS):
             bare.append(rate(rig.run("insert.py", directory / f"{turn}.db", seconds)))
             ours.append(rate(rig.run("submit.py", seconds, CONCURRENCY, env=rig.environment)))

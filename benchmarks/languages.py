@@ -79,7 +79,9 @@ def measure(report: Report) -> None:
             directory = Path(root, name)
             directory.mkdir()
             (directory / program.file).write_text(program.code)
-            rig.function(name, replicas=1, source=directory, isolation="process", slots=1)
+            rig.function(
+                name, replicas=1, source=directory, isolation="process", preload=True, slots=1
+            )
             compare(report, rig, language, by_hand(program, directory), directory)
             rig.scale(name, 0)
 

@@ -56,7 +56,9 @@ def on_swarm(report: Report, calls: int) -> None:
             return Load(**rig.run("load.py", *arguments, router=router))
 
         def function(name: str, slots: int) -> None:
-            rig.function(name, replicas=1, router=router, isolation="process", slots=slots)
+            rig.function(
+                name, replicas=1, router=router, isolation="process", preload=True, slots=slots
+            )
 
         compare(report, function, load, read_usage, rig.scale, calls)
 
@@ -74,7 +76,7 @@ def locally(report: Report, calls: int) -> None:
             return Load(**summary)
 
         def function(name: str, slots: int) -> None:
-            rig.function(name, replicas=1, isolation="process", slots=slots)
+            rig.function(name, replicas=1, isolation="process", preload=True, slots=slots)
 
         compare(report, function, load, read_usage, rig.scale, calls)
 

@@ -75,7 +75,7 @@ def on_swarm(report: Report, seconds: float) -> None:
             _init, *replica = rig.exec_program(PROCESS, "computing.py")
             return by_component(replica, rig.exec_program("router", "computing.py"))
 
-        rig.function(PROCESS, replicas=1, router=router, isolation="process")
+        rig.function(PROCESS, replicas=1, router=router, isolation="process", preload=True)
         ours = by_turns(report, rig.run, lambda s: load(PROCESS, s), used, seconds)
 
         rig.function(CONTAINER, replicas=CONTAINERS, router=router)
@@ -109,7 +109,7 @@ def locally(report: Report, seconds: float) -> None:
             replica = rig.run("computing.py", rig.idle(PROCESS).pid)
             return by_component(replica, rig.run("computing.py", rig.router_pid))
 
-        rig.function(PROCESS, replicas=1, isolation="process")
+        rig.function(PROCESS, replicas=1, isolation="process", preload=True)
         ours = by_turns(report, rig.run, lambda s: load(PROCESS, s), used, seconds)
 
         rig.function(CONTAINER, replicas=LOCAL_CONTAINERS)

@@ -42,7 +42,7 @@ Load = Callable[[str], tuple[int, float, float]]
 def measure(report: Report, *, seconds: float) -> None:
     with LocalRig() as rig, echoes(rig) as echo:
         rig.function(SHARED_PROCESS, replicas=1, isolation="none", slots=CALLERS)
-        rig.function(FRESH_PROCESS, replicas=1, isolation="process", slots=CALLERS)
+        rig.function(FRESH_PROCESS, replicas=1, isolation="process", preload=True, slots=CALLERS)
 
         def over_zeromq(name: str) -> tuple[int, float, float]:
             done = rig.run("load.py", name, CALLERS, seconds, env=rig.environment)

@@ -34,7 +34,7 @@ IDLE_S = 10
 def measure(report: Report, *, sleepers: int) -> None:
     with tempfile.TemporaryDirectory() as source, LocalRig() as rig:
         Path(source, "handler.py").write_text(HANDLER)
-        rig.function("order", replicas=1, source=Path(source), isolation="process")
+        rig.function("order", replicas=1, source=Path(source), isolation="process", preload=True)
 
         def submit(jobs: int, **value: Any) -> float:
             """Return the milliseconds of CPU time for a job, until it ends or sleeps."""

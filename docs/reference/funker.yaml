@@ -58,7 +58,8 @@ functions:
 
     # Isolation and concurrency.
     isolation: process            # container, process or none
-    slots: 4                      # concurrent calls per replica; not with container
+    preload: true                 # with process: import the handler once, not for each call
+    slots: 4                      # concurrent calls per replica; with preload or none
     # max_calls: 10000            # with none: restart the worker process after this many calls
     # max_memory: 1g              # or when it uses this much memory
     writable: [/var/cache/thumbs] # with process: paths that calls may write to

@@ -1,4 +1,5 @@
 isolation: process
+preload: true
 internet: false
 timeout: 30s
 env: {OPENBLAS_NUM_THREADS: "1"}

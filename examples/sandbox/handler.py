@@ -60,7 +60,7 @@ def handle(
     if transfers.is_transfer(request):
         return transfers.respond(request, form_files=files)
     if os.environ.get("FUNKER_INTERNET") != "False" or any(Path().iterdir()):
-        raise RuntimeError("the sandbox needs `--isolation process --no-internet`")
+        raise RuntimeError("the sandbox needs `--isolation process --preload --no-internet`")
     if problem := _argument_problem(request, code, files):
         return funker.Response({"error": problem}, status=400)
     assert code is not None

@@ -36,7 +36,7 @@ NO_SUCH_FUNCTION = 127
 INTERRUPTED = 130  # 128 + SIGINT, as a shell reports it
 
 _NOEXEC_HINT = (
-    "With `--isolation process` a call may write to its own directory, TMPDIR, and to the paths "
+    "With `--isolation process` a call may write to TMPDIR, and to the paths "
     "of `--writable`. Files in /tmp can't be executed, unless you deploy with `--no-read-only`."
 )
 _DATABASE_HINT = (

@@ -42,15 +42,15 @@ def tmp_warnings(
             yield f"{name}: its calls share /tmp, because of `--writable` or a mount. {advice}"
         return
     if not is_local:
-        if config.isolation == "process":
+        if config.preload:
             yield (
-                f"{name}: its calls can't write to /tmp, because `--isolation process` can't give "
-                f"each its own on a swarm. {advice}, or deploy with `--isolation container`"
+                f"{name}: its calls can't write to /tmp, because `--preload` can't give each its "
+                f"own on a swarm. {advice}, or deploy with `--no-preload`"
             )
         return
     if not config.internet:
         cause = "of `--no-internet`"
-    elif not _mentions_adapter(code[0]):
+    elif not (_mentions_adapter(code[0]) or (config.isolation == "process" and not config.preload)):
         cause = f"the Lambda adapter isn't in {source.handler_file}"
     elif not _allows_private_tmp():
         cause = "this machine allows no mount namespaces"

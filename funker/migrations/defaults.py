@@ -12,6 +12,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from funker.spec.canary import LABEL as CANARY_LABEL
+from funker.spec.labels import PRELOADS_LABEL
 
 _SPEC: Mapping[str, Any] = {
     "port": None,
@@ -106,6 +107,7 @@ _LABELS = {
 def complete_spec(spec: Mapping[str, Any]) -> dict[str, Any]:
     """Return a spec's JSON with the values that it omits."""
     completed = {**_SPEC, **spec}
+    completed.setdefault("preload", completed["isolation"] == "process")
     for name, defaults in _POLICIES.items():
         if completed[name] is not None:
             completed[name] = {**defaults, **completed[name]}
@@ -137,4 +139,5 @@ def _with_replay_switch(canary: Any) -> Any:
 
 def complete_labels(labels: Mapping[str, str], *, isolation: str) -> dict[str, str]:
     """Return the labels of a function's service with the values that they omit."""
-    return {**_LABELS, "funker.isolation": isolation, **labels}
+    preloads = {PRELOADS_LABEL: "true"} if isolation == "process" else {}
+    return {**_LABELS, "funker.isolation": isolation, **preloads, **labels}

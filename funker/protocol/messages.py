@@ -319,7 +319,8 @@ class Result(Message, kind="RESULT"):
     replica: str = ""
     times: Times = {}  # noqa: RUF012 - frozen like the message
     #: Resource usage of the process: `cpu_us` (CPU time in microseconds) and `memory` (peak bytes).
-    #: `uncontended_us` is the call's run time without its waits for a core.
+    #: `uncontended_us` is the call's run time without its waits for a core. Of that,
+    #: a process that is started for each call has needed `start_us` before the call.
     process: ProcessStats = {}  # noqa: RUF012
     #: The HTTP status and headers. None means status 200.
     http: HttpResponse | None = None

@@ -7,6 +7,8 @@ lists the label of each setting. The other labels are:
                             suspends autoscaling
     funker.isolation        informational, for users and filters. Replicas read FUNKER_ISOLATION
                             instead
+    funker.preloads         the upgrade from release 0.4.0 sets this in place of FUNKER_PRELOAD,
+                            which would restart the replicas. The next deploy replaces it
     funker.format           the version of the label format (1)
     funker.function         `true` marks the service as a function
 
@@ -50,6 +52,7 @@ FUNCTION_LABEL = "funker.function"
 KEY_LABEL = "funker.key"
 #: The human-readable name of an image deployed by digest or ID.
 IMAGE_LABEL = "funker.image"
+PRELOADS_LABEL = "funker.preloads"
 #: When a function was first deployed, if `funker restore` has created its service since.
 CREATED_LABEL = "funker.created"
 #: Set by `funker scale`, which pins the number of replicas and suspends autoscaling.

@@ -46,6 +46,7 @@ class Replica:
             "FUNKER_FUNCTION": self.function,
             "FUNKER_REPLICA": "act.1",
             "FUNKER_ISOLATION": runtime.isolation,
+            "FUNKER_PRELOAD": "True",  # for `process`, whose tests need several slots
             "FUNKER_LISTEN": f"ipc://{self.directory}/main",
             "FUNKER_STATE_DIR": "/nonexistent",  # the environment of the tests may name a router
             "FUNKER_ROUTER": "direct",

@@ -28,6 +28,7 @@ SETTINGS: dict[str, Any] = {
     "env": {"VERSION": "1", "BRACES": "{{ x }}"},
     "timeout": 20,
     "isolation": "process",
+    "preload": True,
     "slots": 2,
     "labels": {"team": "blue"},
     "calls": {"retries": 1},

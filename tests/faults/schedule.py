@@ -64,7 +64,7 @@ class Target:
     def settings(self) -> dict[str, Any]:
         """The fields of the function's spec that decide how many calls a fault may cost."""
         slots = {} if self.isolation == "container" else {"slots": self.slots}
-        return {"isolation": self.isolation, **slots}
+        return {"isolation": self.isolation, "preload": self.isolation == "process", **slots}
 
     @property
     def sent_ahead(self) -> int:

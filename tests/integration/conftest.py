@@ -379,6 +379,7 @@ def _replica_starter(
             "FUNKER_FUNCTION": name,
             "FUNKER_LISTEN": f"tcp://127.0.0.1:{port}",
             "TMPDIR": temporary.name,
+            "FUNKER_PRELOAD": "True",  # for `process`, unless a test sets it to ""
         }
         env = {k: v for k, v in {**environment, **own, **variables}.items() if v}
         command = command or [sys.executable, "-m", "funker_runtime"]

@@ -10,6 +10,8 @@ from typing import Any
 
 import pytest
 
+from tests.integration.runtime.test_residue import NAMES_WITHOUT_PRELOAD, without_preload
+
 ROOT = Path(__file__).resolve().parents[2]
 #: A function that leaves traces and does harm, and a function with ordinary work. tests/integration
 #: uses both as well.
@@ -45,11 +47,11 @@ def deployed(
     `call({...}, {...})` makes one call with each of these sets of keyword arguments.
     """
 
-    def deploy(source: Path, *options: str) -> Call:
+    def deploy(source: Path, *options: str, preload: str = "--preload") -> Call:
         name = module_names(source.name)
         copy = shutil.copytree(source, tmp_path_factory.mktemp("functions") / name)
         (copy / "owned").write_text("mine")
-        process = ["--isolation", "process", "--slots", "1", "--replicas", "1"]
+        process = ["--isolation", "process", preload, "--slots", "1", "--replicas", "1"]
         funker.ok("deploy", "--reset", copy, *process, *options)
         caller = start_caller("funker")  # the first deploy has created the network
 
@@ -113,3 +115,32 @@ def test_calls_can_use_process_pools_shared_memory_and_a_volume(
     book = {"act": "book", "path": "/ledger/sqlite", "journal": "wal", "amounts": [1, 2]}
     append = {"act": "append", "path": "/var/tmp/lines", "line": "x"}
     assert call(book, book, append, append) == [2, 4, 1, 2]
+
+
+def test_without_preload_fewer_side_channels_are_open(deployed: Callable[..., Call]) -> None:
+    call = deployed(RESIDUE, preload="--no-preload")
+    channels = NAMES_WITHOUT_PRELOAD
+    acts = [{"channel": name, "act": act} for name in channels for act in ("leave", "find")]
+    found = dict(zip(channels, call(*acts)[1::2], strict=True))
+    assert {name for name in channels if found[name] != "'nothing'"} <= without_preload()
+
+
+def test_without_preload_a_call_has_the_files_that_it_has_in_a_container(
+    deployed: Callable[..., Call], funker, module_names: Callable[..., str], tmp_path: Path
+) -> None:
+    (source := tmp_path / "files").mkdir()
+    (source / "handler.py").write_text(
+        "import os, pathlib\n"
+        "def handle():\n"
+        "    found = os.listdir('/tmp'), os.listdir('/tmp/kept')\n"
+        "    for path in ('/tmp/x', '~/y', '/tmp/kept/z'):\n"
+        "        pathlib.Path(path).expanduser().touch()\n"
+        "    return [*found, pathlib.Path('owned').read_text()]\n"
+    )
+    call = deployed(source, "--mount", "type=tmpfs,target=/tmp/kept", preload="--no-preload")
+    assert call({}, {}) == [[["kept"], [], "mine"], [["kept"], ["z"], "mine"]]
+
+    volume = ("--volume", f"{module_names('data')}:/tmp")
+    refused = funker("deploy", source, module_names("other"), "--isolation", "process", *volume)
+    assert refused.code
+    assert "--isolation container" in refused.stderr

@@ -24,7 +24,7 @@ from funker.images.runtime_upgrade import renew
 from funker.progress_log import report_warning
 from funker.protocol.errors import FunkerError
 from funker.spec import FunctionSpec
-from funker.spec.labels import IMAGE_LABEL
+from funker.spec.labels import IMAGE_LABEL, PRELOADS_LABEL
 from funker.spec.replica_env import IMAGE_VARIABLE
 
 
@@ -83,6 +83,8 @@ def set_image(spec: ServiceSpec, image: str, image_name: str) -> None:
     variables = variables_of(spec) | {IMAGE_VARIABLE: image}
     if IMAGE_VARIABLE in variables_of(spec):  # a stack file would take the seed away again
         variables = hash_seed.variables(hash_seed.new()) | variables
+    if spec["Labels"].pop(PRELOADS_LABEL, ""):
+        variables["FUNKER_PRELOAD"] = "True"
     container["Env"] = [f"{key}={value}" for key, value in sorted(variables.items())]
     # The current runtime may drain for longer than the one that the service was made for.
     grace = max(grace_period_of(spec), stop_settings(spec).stop_grace)

@@ -41,7 +41,7 @@ _OPTIONS = {
         update_order health_path health_interval stop_timeout drain_timeout
         retries retry_backoff idempotent workflow max_inflight job_rate record
         timeout max_stream max_body schedule_overlap schedule_missed
-        isolation slots max_calls max_memory ulimit writable read_only
+        isolation preload slots max_calls max_memory ulimit writable read_only
         worker internet rate_limit login_proxy allow_origin
         port keep_prefix sticky tool description parameter
         handler runtime static static_fallback dockerfile target pull base registry

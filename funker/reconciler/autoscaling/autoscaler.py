@@ -8,6 +8,7 @@ changes (rate-limited), limits that keep calls queued, and manual changes that i
 from __future__ import annotations
 
 import dataclasses
+import math
 from collections.abc import Container, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
@@ -25,6 +26,7 @@ from funker.reconciler.autoscaling.recommender import (
     decide,
 )
 from funker.reconciler.commands import Command, LogMessage, SetReplicas
+from funker.spec.function import FunctionSettings
 from funker.spec.labels import PINNED_LABEL
 from funker.spec.policies.cpu_target import idle_cores
 from funker.spec.policies.scale_policy import STARTS_PER_CORE
@@ -49,13 +51,13 @@ MAX_WAKE_RETRY_DELAY_S = 2.0
 FIRST_REPLICA_TIMEOUT_S = 300.0
 #: Maximum seconds for which the router still lists an idle replica after a scale to zero.
 STOPPING_REPLICA_TIMEOUT_S = 10.0
-#: CPU seconds to fork and clean up a process with `isolation: process`. No call reports them.
-FORK_CPU_S = 0.002
 #: The idle time during `funker sleep`. It outlasts the reconciler's delay in noticing that the
 #: command has ended, so that the next wake-up gets the usual idle time.
 REQUESTED_IDLE_S = 3.0
 #: With fewer occupied replicas on average, more slots would save too little to advise them.
 MIN_LOAD_FOR_SLOTS_ADVICE = 4
+#: A shorter start of a call's process is mostly Funker's own work, or that of Node.js.
+MIN_IMPORT_FOR_PRELOAD_ADVICE_S = 0.1
 
 
 class Autoscaler:
@@ -171,11 +173,12 @@ class Autoscaler:
         return state.scale_error
 
     def hint(self, name: str) -> str:
-        """Return a performance hint, or "" if a saturation message already gives one."""
+        """Return a performance hint that the saturation message doesn't give, or ""."""
         state = self._states[name]
-        is_limited = state.decision is not None and state.decision.limit
+        limit = state.decision.limit if state.decision is not None else ""
         stats = state.stats()
-        return "" if is_limited else churn_hint(stats) or slots_hint(stats)
+        start_hint = churn_hint(stats) or preload_hint(state.function.spec, state.status)
+        return "" if limit == "engine" else start_hint or ("" if limit else slots_hint(stats))
 
     def report(self, name: str, now: float, unix: float) -> dict[str, Any] | None:
         """Return the `scaling` field of the function's status. None if it has no scaling policy.
@@ -342,6 +345,7 @@ class _ScaleState:
             last_call_s=status.last_call_s,
             slots=_planned_slots(function, status),
             one_shot=function.spec.isolation == "container",
+            imports_per_call=function.spec.isolation == "process" and not function.spec.preload,
             uses_reservations=status.visits,
             adopted=function.adopted is not None,
             has_local_data=function.has_local_data,
@@ -508,18 +512,33 @@ def allocate_starts(growths: Mapping[str, ScaleUp], capacity: int) -> dict[str, 
 
 
 def churn_hint(stats: Stats) -> str:
-    """Return a hint if replacing one-shot replicas uses nearly all start capacity, or else "".
+    """Return a hint if calls mainly wait for one-shot replicas to be replaced, or else "".
 
     By Little's law, λ·R replicas are being replaced on average (arrival rate times recycle time). R
     grows with the engine's load, so λ·R approaches the capacity only when the engine is saturated.
     """
     if not stats.one_shot or stats.recycle_s is None:
         return ""
-    if stats.arrivals * stats.recycle_s < START_SATURATION_RATIO * STARTS_PER_CORE * stats.cores:
+    advice = "`funker deploy --isolation process` starts only a process for each call"
+    if stats.arrivals * stats.recycle_s >= START_SATURATION_RATIO * STARTS_PER_CORE * stats.cores:
+        return (
+            f"{stats.arrivals:.2g} calls a second need nearly all replicas that can start; {advice}"
+        )
+    waited_s = min(stats.waiting_s or 0.0, stats.recycle_s)
+    if stats.starting and waited_s > (stats.service_s or math.inf):
+        return f"calls wait longer for a fresh container than they run; {advice}"
+    return ""
+
+
+def preload_hint(spec: FunctionSettings, status: FunctionStatus) -> str:
+    """Return a hint if importing the handler's module takes most of a call's time, or else ""."""
+    start_s = status.process_start_s
+    is_most = start_s > max(MIN_IMPORT_FOR_PRELOAD_ADVICE_S, (status.uncontended_s or 0.0) / 2)
+    if spec.preload or not is_most:
         return ""
     return (
-        f"{stats.arrivals:.2g} calls a second need nearly all replicas that can start; "
-        "`funker deploy --isolation process` starts only a process for each call"
+        f"importing the handler takes {start_s:.2g} s for each call; if a Python handler's calls "
+        "can share what it makes, `funker deploy --preload` imports it once"
     )
 
 
@@ -541,9 +560,8 @@ def _cpu_profile(function: DeployedFunction, status: FunctionStatus) -> tuple[fl
     """Return how long a call occupies a slot if cores are free, and the cores that it then uses."""
     if not status.service_s or status.uncontended_s is None or status.visits:
         return None, 0.0
-    overhead_s = FORK_CPU_S if function.spec.isolation == "process" else 0.0
-    cpu_s = status.cpu_share * status.uncontended_s + overhead_s
-    slot_s = min(status.uncontended_s + overhead_s, status.service_s)
+    cpu_s = status.cpu_share * status.uncontended_s
+    slot_s = min(status.uncontended_s, status.service_s)
     if function.spec.may_be_throttled:
         # The kernel counts throttling as waiting for a core, but more replicas do relieve it.
         slot_s = status.service_s

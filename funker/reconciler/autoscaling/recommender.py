@@ -128,6 +128,8 @@ class Stats:
     slots: int = 1
     #: Whether each replica serves a single call and is then replaced.
     one_shot: bool = True
+    #: Whether each call has a process that imports the handler, so that there is one slot.
+    imports_per_call: bool = False
     #: Whether gateways reserve a slot for each concurrent request, as they do for web servers.
     uses_reservations: bool = False
     #: Whether this is an adopted service.
@@ -171,7 +173,9 @@ class Stats:
         """Advice for replicas with one slot whose calls mostly wait. Otherwise empty."""
         if self.slots > 1 or not 0 < self.cpu_share < WAITING_CPU_SHARE:
             return ""
-        options = "--isolation process --slots 32" if self.one_shot else "--slots 32"
+        options = "--slots 32"
+        if self.one_shot or self.imports_per_call:
+            options = f"--isolation process --preload {options}"
         return (
             "its calls mostly wait, and each occupies a whole replica: if they can run "
             f"concurrently, `funker deploy {options}` serves them with far less memory"

@@ -44,7 +44,7 @@ from funker.protocol.key_files import ROUTER_NAME
 from funker.util import open_files
 from funker_runtime import secret_variables
 from funker_runtime.handlers import lambda_environment
-from funker_runtime.handlers.loader import load
+from funker_runtime.handlers.loader import command, load
 from funker_runtime.invocation.handler import Handler
 from funker_runtime.isolation import worker
 from funker_runtime.sdk.wrapping import prepare_handler
@@ -74,9 +74,17 @@ def handle(handler: Handler) -> NoReturn:
             "funker.handle: this program is run for each call, so it can't wait for one; make "
             'it the ENTRYPOINT ["/usr/bin/tini", "--", "python3", "FILE"], not the CMD'
         )
-    _serve(
-        lambda _: prepare_handler(handler), default_name=getattr(handler, "__name__", "function")
-    )
+    loader = functools.partial(_imported_handler, handler)
+    _serve(loader, default_name=getattr(handler, "__name__", "function"))
+
+
+def _imported_handler(handler: Handler, settings: Settings) -> Handler:
+    if settings.isolation == "process" and not settings.preload:
+        raise SettingError(
+            "`funker.handle` runs after the program's imports, which all calls of isolation "
+            "`process` would share. Add `--preload`, or use `--isolation container`"
+        )
+    return prepare_handler(handler)
 
 
 def main() -> NoReturn:
@@ -91,11 +99,11 @@ def _load(settings: Settings) -> Handler:
     gc.enable()  # disabled by `__main__`; the main process enables it once the handler has loaded
     _restore_environment()
     is_long_lived = settings.isolation == "none"
-    if command := sys.argv[1:] or os.environ.get("FUNKER_COMMAND"):
+    if program_command := command():
         from funker_runtime.handlers.command import parse
         from funker_runtime.handlers.program_handler import Program
 
-        argv = parse(command) if isinstance(command, str) else command
+        argv = parse(program_command) if isinstance(program_command, str) else program_command
         if settings.is_background_worker:
             from funker_runtime.handlers.background_worker import BackgroundWorker
 
@@ -151,13 +159,13 @@ def _restore_environment() -> None:
         sys.path[:0] = [os.path.abspath(directory) for directory in directories]  # noqa: PTH100
 
 
-def _exec(command: str) -> NoReturn:
+def _exec(text: str) -> NoReturn:
     """Replace this process with a one-off command, which gets the secret variables."""
     import signal
 
     from funker_runtime.handlers.command import parse
 
-    argv = parse(command)
+    argv = parse(text)
     _restore_environment()
     for signum in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores them
         signal.signal(signum, signal.SIG_DFL)
@@ -176,8 +184,8 @@ def _exec(command: str) -> NoReturn:
 
 
 def _serve(loader: worker.Loader, default_name: str) -> NoReturn:
-    if command := os.environ.pop("FUNKER_EXEC", ""):
-        _exec(command)
+    if one_off := os.environ.pop("FUNKER_EXEC", ""):
+        _exec(one_off)
     open_files.raise_limit()  # a WebSocket takes four descriptors, and one in the web server
     if snapshot := os.environ.get("FUNKER_COPY_OF"):
         from funker_runtime import scratch_copy
@@ -239,9 +247,7 @@ def _serve(loader: worker.Loader, default_name: str) -> NoReturn:
     if settings.isolation == "process":
         from funker_runtime.isolation.process_isolation import ProcessIsolation
 
-        workers: Workers = ProcessIsolation(
-            *forked, log, start_times, slots=settings.slots, max_body=settings.max_body
-        )
+        workers: Workers = ProcessIsolation(*forked, log, start_times, settings)
     elif settings.isolation == "none":
         from funker_runtime.isolation.no_isolation import NoIsolation
 

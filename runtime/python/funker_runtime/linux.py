@@ -154,6 +154,13 @@ def peak_memory(pid: int) -> int:
     return 0
 
 
+def waited_us(pid: int) -> int:
+    """Return how long a process's main thread has waited for a core, or 0 if unknown."""
+    with contextlib.suppress(OSError), open(f"/proc/{pid}/schedstat", "rb", buffering=0) as file:
+        return int(file.readall().split()[1]) // 1000
+    return 0
+
+
 def total_rss(pid: int) -> int:
     """Return the RSS of a process and all its descendants in bytes, or 0 if unknown."""
     with contextlib.suppress(OSError), open(f"/proc/{pid}/statm", "rb", buffering=0) as file:

@@ -47,9 +47,11 @@ FUNKER_HASH_SEED  the function's random seed, which is also its PYTHONHASHSEED u
 FUNKER_REPLICA    the replica's name in results and logs (the task's or the host's name)
 FUNKER_ISOLATION  `container`: the replica runs one call and exits. `process`: the replica keeps
                   running, and each call gets a fresh process. `none`: all calls share one process
-FUNKER_SLOTS      with `process` and `none`: how many calls run at once (`process`: one for each CPU
-                  that the replica may use; `none`: 1, or 100 for `async def`, JavaScript and HTTP
-                  servers)
+FUNKER_PRELOAD    `True`, with `process`: the handler's module is imported once for all calls, and
+                  each call starts in a directory of its own
+FUNKER_SLOTS      with FUNKER_PRELOAD and `none`: how many calls run at once (FUNKER_PRELOAD: one
+                  for each CPU that the replica may use; `none`: 1, or 100 for `async def`,
+                  JavaScript and HTTP servers)
 FUNKER_MAX_CALLS  with `none`: recycle the handler's process after this many calls (never)
 FUNKER_MAX_MEMORY  with `none`: recycle the handler's process when it uses this many bytes (never)
 FUNKER_ULIMITS    resource limits per call: `as=BYTES,cpu=SECONDS,fsize=BYTES,nofile=N,nproc=N`
@@ -119,6 +121,8 @@ class Settings(NamedTuple):
     log: str = "json"
     log_limit: int = DEFAULT_LOG_LIMIT
     isolation: str = "container"
+    #: With `process`: whether the zygote loads the handler, instead of each worker.
+    preload: bool = False
     #: 0 means that the kind of handler determines the number.
     slots: int = 1
     #: Thresholds for recycling the handler's process. 0 means no limit.
@@ -171,6 +175,7 @@ class Settings(NamedTuple):
 def read_settings(environ: Mapping[str, str]) -> Settings:
     """Read the settings from environment variables. Raises `SettingError`."""
     isolation = _isolation(environ)
+    preload = isolation == "process" and _is_on(environ, "FUNKER_PRELOAD")
     settings = Settings(
         handler=environ.get("FUNKER_HANDLER") or DEFAULT_HANDLER,
         timeout=_seconds(environ, "FUNKER_TIMEOUT", DEFAULT_HANDLER_TIMEOUT_S),
@@ -183,7 +188,8 @@ def read_settings(environ: Mapping[str, str]) -> Settings:
         log=_log(environ),
         log_limit=_bytes(environ, "FUNKER_LOG_LIMIT", DEFAULT_LOG_LIMIT),
         isolation=isolation,
-        slots=_slots(environ, isolation),
+        preload=preload,
+        slots=_slots(environ, isolation, preload=preload),
         max_calls=_number(environ, "FUNKER_MAX_CALLS", 0, "a number of calls such as 1000"),
         max_memory=_bytes(environ, "FUNKER_MAX_MEMORY", 0),
         ulimits=_ulimits(environ),
@@ -236,12 +242,16 @@ def _isolation(environ: Mapping[str, str]) -> str:
     return isolation
 
 
-def _slots(environ: Mapping[str, str], isolation: str) -> int:
+def _slots(environ: Mapping[str, str], isolation: str, *, preload: bool) -> int:
     if isolation == "container":
         return 1
     text = environ.get("FUNKER_SLOTS", "")
+    if isolation == "process" and not preload:
+        if text not in ("", "1"):
+            raise SettingError("FUNKER_SLOTS: `process` has one slot, unless FUNKER_PRELOAD=True")
+        return 1
     if not text:
-        return _cpus() if isolation == "process" else 0
+        return _cpus() if preload else 0
     if not (re.fullmatch(r"[0-9]{1,4}", text) and 1 <= int(text) <= MAX_SLOTS):
         raise SettingError(f"FUNKER_SLOTS: expected a number from 1 to {MAX_SLOTS}, got {text!r}")
     return int(text)
@@ -289,11 +299,15 @@ def _server_port(environ: Mapping[str, str], isolation: str) -> int:
 
 
 def _is_background_worker(environ: Mapping[str, str], isolation: str) -> bool:
-    if environ.get("FUNKER_WORKER", "").lower() in ("", "false", "0"):
+    if not _is_on(environ, "FUNKER_WORKER"):
         return False
     if isolation != "none" or environ.get("FUNKER_SERVER_PORT"):
         raise SettingError("FUNKER_WORKER needs FUNKER_ISOLATION=none, and no FUNKER_SERVER_PORT")
     return True
+
+
+def _is_on(environ: Mapping[str, str], name: str) -> bool:
+    return environ.get(name, "").lower() not in ("", "false", "0")
 
 
 def _log(environ: Mapping[str, str]) -> str:

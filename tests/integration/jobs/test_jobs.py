@@ -34,7 +34,12 @@ def handle(runs_dir, n=0, sleep=0.0, fail=False, **_):
 def runs_dir(running_machine: Machine, monkeypatch: pytest.MonkeyPatch) -> Path:
     """The directory for the runs of `note`. This process finds the controller."""
     running_machine.deploy(
-        RECORD_RUN, "note", isolation="process", slots=4, writable=(str(running_machine.sources),)
+        RECORD_RUN,
+        "note",
+        isolation="process",
+        preload=True,
+        slots=4,
+        writable=(str(running_machine.sources),),
     )
     monkeypatch.setenv("FUNKER_STATE_DIR", str(running_machine.root))
     monkeypatch.setenv("FUNKER_ROUTER", running_machine.state.router_endpoint)
@@ -115,6 +120,7 @@ def test_a_job_whose_result_cannot_be_sent_is_not_retried(
         UNSENDABLE,
         "unsendable",
         isolation="process",
+        preload=True,
         slots=4,
         writable=(str(running_machine.sources),),
         env={"INNER": str(inner)},

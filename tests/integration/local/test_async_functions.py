@@ -82,7 +82,7 @@ def send_request(machine: Machine) -> Callable[..., Response]:
     port = free_port()
     machine.backend.up({"FUNKER_HTTP": str(port)})
     for name, public in (("order", True), ("secret", False)):
-        machine.deploy(ORDER, name, public=public, isolation="process", slots=4)
+        machine.deploy(ORDER, name, public=public, isolation="process", preload=True, slots=4)
 
     def send_request(method: str, path: str, body=None, **headers: str) -> Response:
         connection = http.client.HTTPConnection("127.0.0.1", port, timeout=WAIT_TIMEOUT_S)

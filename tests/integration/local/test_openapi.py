@@ -19,7 +19,7 @@ def test_fuzzed_requests_get_only_documented_responses_and_no_server_error(
     machine.backend.up({"FUNKER_HTTP": str(port)})
     # The function accepts every request.
     code = "def handle(request): return request.path"
-    machine.deploy(code, isolation="process", slots=4, scale={"min": 1, "max": 2})
+    machine.deploy(code, isolation="process", preload=True, slots=4, scale={"min": 1, "max": 2})
     token = create_key(machine.backend, "tester", call=["*", "funker.fleet"], serve=[]).token
     # A response that follows a log never ends.
     (machine.sources / "schemathesis.toml").write_text('[parameters]\n"query.follow" = "false"\n')

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import re
 from collections.abc import Callable
 from pathlib import Path
@@ -17,12 +18,20 @@ GUIDE = ROOT / "docs" / "security.md"
 
 CHANNELS = re.findall(r'^@finds\("(.+)"\)|^file_channel\("(.+?)"', HANDLER.read_text(), re.M)
 NAMES = [finder or file_channel for finder, file_channel in CHANNELS]
+#: Without `preload`, calls have no directories of their own, and two channels don't exist.
+NAMES_WITHOUT_PRELOAD = [name for name in NAMES if "call's directory" not in name]
 
 
 def documented() -> set[str]:
     """The open channels in the guide."""
     _, _, section = GUIDE.read_text().partition("## Side channels")
     return set(re.findall(r"^\| `(.+?)` \|", section, re.MULTILINE))
+
+
+def without_preload() -> set[str]:
+    """Those of them that the guide doesn't restrict to `--preload`."""
+    _, _, section = GUIDE.read_text().partition("## Side channels")
+    return set(re.findall(r"^\| `(.+?)` \|(?!.*--preload)", section, re.MULTILINE))
 
 
 @pytest.fixture(scope="module")
@@ -51,3 +60,15 @@ def test_only_documented_side_channels_leak_state_to_the_next_call(function, cha
         assert is_open, f"the guide says that {channel!r} is open; leaving it gave {left!r}"
     else:
         assert not is_open, f"not in the guide: {channel!r} leaves {found}; it gave {left!r}"
+
+
+def test_without_preload_fewer_side_channels_are_open(start_replica) -> None:
+    variables = {"FUNKER_ISOLATION": "process", "FUNKER_PRELOAD": ""}
+    function = start_replica(HANDLER.read_text(), name="residue", **variables)
+    (function.directory / "owned").write_text("mine")
+    is_open = {}
+    for channel in NAMES_WITHOUT_PRELOAD:
+        with contextlib.suppress(funker.CallError):
+            function(channel=channel, act="leave")
+        is_open[channel] = function(channel=channel, act="find") != "'nothing'"
+    assert {*filter(is_open.get, is_open)} <= without_preload() < documented()

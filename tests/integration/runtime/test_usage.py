@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import shutil
 import sys
+import textwrap
 from pathlib import Path
 
 import pytest
@@ -127,7 +129,23 @@ def test_a_sandboxed_call_finds_no_descriptor_of_the_clock(start_replica, connec
     assert b"schedstat" not in result.body
 
 
-def test_a_program_reports_no_uncontended_time(start_replica, connect_peer):
-    command = [sys.executable, "-m", "funker_runtime", "echo", "1"]
-    replica = start_replica("", command=command, FUNKER_ISOLATION="process", FUNKER_SLOTS="1")
-    assert "uncontended_us" not in outcome(connect_peer, replica, b"").process
+def test_a_fresh_process_reports_what_its_import_has_cost(start_replica, connect_peer):
+    code = textwrap.dedent(HANDLER) + "time.sleep(0.3)"
+    replica = start_replica(code, FUNKER_ISOLATION="process", FUNKER_PRELOAD="")
+    process = outcome(connect_peer, replica, b'{"do":"compute"}').process
+    assert process["cpu_us"] >= 550_000
+    assert 750_000 <= process["start_us"] <= process["uncontended_us"] - 40_000
+
+
+@pytest.mark.parametrize("preload", ["", "True"])
+def test_a_fresh_process_reports_the_start_of_node_js(start_replica, connect_peer, preload):
+    replica = start_replica(
+        "export default () => process.cpuUsage().user",
+        file="handler.mjs",
+        FUNKER_ISOLATION="process",
+        FUNKER_PRELOAD=preload,
+        FUNKER_JAVASCRIPT=shutil.which("node"),
+    )
+    result = outcome(connect_peer, replica, b"{}")
+    assert result.process["cpu_us"] >= int(result.body) / 2
+    assert result.process["start_us"] > result.process["cpu_us"] / 2

@@ -195,10 +195,10 @@ def test_an_update_refuses_a_change_that_needs_a_build(
 def test_an_error_about_a_kept_setting_says_how_to_remove_it(
     shop: Function, run_cli: RunCli
 ) -> None:
-    shop.deploy("--isolation process --slots 4")
+    shop.deploy("--isolation process --preload --slots 4")
     for command in (["deploy", *shop.origin], ["update"]):
         code, _, err = run_cli(*command, "shop", "--isolation", "container")
-        assert (code, "`--unset slots` removes it" in err) == (2, True)
+        assert (code, "`--unset preload` removes it" in err) == (2, True)
 
 
 @pytest.mark.parametrize("option", ["--no-replay-check", "--no-url-check"])

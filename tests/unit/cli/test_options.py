@@ -42,7 +42,7 @@ def test_call_flags_set_the_call_policy(deploy, fake_backend):
 
 
 def test_isolation_flags_set_slots_ulimits_and_writable_paths(deploy, fake_backend):
-    flags = ["--slots", "4", "--ulimit", "as=64m", "--writable", "/srv/ledger"]
+    flags = ["--preload", "--slots", "4", "--ulimit", "as=64m", "--writable", "/srv/ledger"]
     assert deploy("--isolation", "process", *flags)[0] == 0
     assert fake_backend.find("add").spec.isolation == "process"
     settings = fake_backend.inspect("add")["settings"]

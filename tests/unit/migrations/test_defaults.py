@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from funker.backends.swarm.image_renewal import set_image
 from funker.backends.swarm.services.service_reader import spec_of
 from funker.backends.swarm.services.service_settings import SwarmContext
 from funker.backends.swarm.services.service_spec import service_spec
@@ -45,6 +46,19 @@ def test_a_service_has_no_variable_for_these_defaults_so_they_must_stay():
     old, new = FunctionSpec.from_stored(defaults.complete_spec(SPARSE)), FunctionSpec(**SPARSE)
     for field in ("isolation", "stop_timeout", "internet", "worker"):
         assert getattr(new, field) == getattr(old, field)
+
+
+def test_a_function_with_a_process_for_each_call_goes_on_preloading_after_a_rebuild():
+    spec = FunctionSpec.from_stored(
+        defaults.complete_spec(SPARSE | {"isolation": "process", "slots": 4})
+    )
+    service = service_spec(spec, SwarmContext(networks={"funker": "n0"}))
+    service["TaskTemplate"]["ContainerSpec"]["Env"].remove("FUNKER_PRELOAD=True")
+    service["Labels"] = defaults.complete_labels(service["Labels"], isolation="process")
+    assert spec_of({"Spec": service}, {"n0": "funker"}) == spec
+
+    set_image(service, IMAGE, "app:1")
+    assert "FUNKER_PRELOAD=True" in service["TaskTemplate"]["ContainerSpec"]["Env"]
 
 
 def test_a_label_that_a_function_has_stays():

@@ -119,17 +119,19 @@ def test_containers_are_the_default_and_have_one_slot() -> None:
     assert (read_settings({}).isolation, read_settings({}).slots) == ("container", 1)
 
 
-def test_process_slots_default_to_the_cpu_count_and_can_be_set() -> None:
-    settings = read_settings({"FUNKER_ISOLATION": "process"})
-    assert settings.isolation == "process"
-    assert 1 <= settings.slots <= len(os.sched_getaffinity(0))
-    assert read_settings({"FUNKER_ISOLATION": "process", "FUNKER_SLOTS": "7"}).slots == 7
+PRELOAD = {"FUNKER_ISOLATION": "process", "FUNKER_PRELOAD": "true"}
+
+
+def test_process_has_one_slot_and_with_preload_one_for_each_cpu() -> None:
+    assert read_settings({"FUNKER_ISOLATION": "process"}).slots == 1
+    assert 1 <= read_settings(PRELOAD).slots <= len(os.sched_getaffinity(0))
+    assert read_settings(PRELOAD | {"FUNKER_SLOTS": "7"}).slots == 7
 
 
 @pytest.mark.parametrize("text", ["0", "-1", "two", "1.5", "1025", "9" * 5000, "²"])
 def test_the_error_for_invalid_slots_names_the_variable(text: str) -> None:
     with pytest.raises(SettingError, match="FUNKER_SLOTS: expected a number from 1 to 1024"):
-        read_settings({"FUNKER_ISOLATION": "process", "FUNKER_SLOTS": text})
+        read_settings(PRELOAD | {"FUNKER_SLOTS": text})
 
 
 def test_another_isolation_is_refused() -> None:

@@ -226,6 +226,7 @@ def _wait_for_handler(
     started = math.inf
     report_progress(f"{watch.name}: checking whether the handler is loaded")
     has_replied = False
+    timeout_s = _FIRST_PONG_TIMEOUT_S
     is_slow = False
     while watch.desired:
         require_held(watch.name)
@@ -241,6 +242,8 @@ def _wait_for_handler(
                 watch.start_over(tasks, time.monotonic())
                 wait_for_tasks(watch, fetch)
                 started = time.monotonic()
+        if pong.state != "absent":  # under load, old replicas may reply for long in its place
+            timeout_s = PROGRESS_TIMEOUT_S
         if is_new(pong):
             has_replied = has_replied or pong.state != "absent"
             if pong.state in _LOADED_STATES:
@@ -255,7 +258,7 @@ def _wait_for_handler(
             is_slow = True
             report_progress(f"{watch.name}: still loading. {last_output()}".rstrip())
         # A replica that takes too long to load reports the failure itself, before this timeout.
-        if waited > (PROGRESS_TIMEOUT_S if has_replied else _FIRST_PONG_TIMEOUT_S):
+        if waited > timeout_s:
             problem = (
                 "is still loading its handler"
                 if has_replied

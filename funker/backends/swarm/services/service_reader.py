@@ -37,6 +37,7 @@ from funker.spec.function import FunctionSettings
 from funker.spec.labels import (
     CREATED_LABEL,
     IMAGE_LABEL,
+    PRELOADS_LABEL,
     URL_LABEL,
     Policies,
     has_function_label,
@@ -313,6 +314,7 @@ def _settings(service: Service) -> dict[str, Any]:
         "calls": policies.calls,
         "triggers": policies.triggers,
         "labels": {name: text for name, text in labels.items() if is_user_label(name)},
+        "preload": PRELOADS_LABEL in labels,
         **read_settings(labels),
         **read_container(container | without_key, port=port),
         **read_resources(template.get("Resources") or {}),

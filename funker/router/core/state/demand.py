@@ -127,6 +127,7 @@ class DemandMeter:
         "_recent_cpu",
         "_recent_uncontended",
         "last_at",
+        "process_start",
         "recycle",
         "recycles",
         "service",
@@ -141,6 +142,8 @@ class DemandMeter:
         self.service = Ewma()
         #: The uncontended service time S₀.
         self.uncontended = Ewma()
+        #: The part of S₀ before the call, if each call has a fresh process.
+        self.process_start = Ewma()
         self._recent_cpu = Ewma(CPU_SHARE_TIME_CONSTANT_S)
         self._recent_uncontended = Ewma(CPU_SHARE_TIME_CONSTANT_S)
         #: The recycle time R.
@@ -164,6 +167,9 @@ class DemandMeter:
         """Record `number` calls that have ended. `usage` is the `process` field of an outcome."""
         uncontended_us = usage.get("uncontended_us")
         uncontended_s = service_s if uncontended_us is None else uncontended_us / 1e6
+        if (start_us := usage.get("start_us")) is not None:
+            self.process_start.add(start_us / 1e6, now, number)
+            service_s = max(service_s, uncontended_s)  # the slot was taken before the dispatch
         self.service.add(service_s, now, number)
         self.uncontended.add(uncontended_s, now, number)
         self._recent_uncontended.add(uncontended_s, now, number)

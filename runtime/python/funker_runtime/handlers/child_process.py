@@ -43,6 +43,9 @@ class SubprocessHandler(RawHandler):
     def cpu_seconds(self) -> float:
         return linux.cpu_seconds(self._pid)
 
+    def waited_us(self) -> int:
+        return linux.waited_us(self._pid)
+
     def peak_memory(self) -> int:
         return linux.peak_memory(self._pid)
 

@@ -34,6 +34,8 @@ def provide_tmp(settings: Settings) -> None:
 
     `funker.deploy.lambda_warnings` predicts the outcome.
     """
+    if settings.isolation == "process" and not settings.preload:
+        return  # see `sandbox.emptied_tmp`
     from funker_runtime.sandbox import private_tmp
 
     is_local = "FUNKER_SCRATCH" in os.environ

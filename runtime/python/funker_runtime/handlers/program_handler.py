@@ -95,7 +95,7 @@ class Program(RawHandler):
         self._has_headers = _is_set_to("FUNKER_STDOUT", "cgi")
         self._starts_ahead = _is_set_to("FUNKER_START", "ahead")
         self._directory = _directory(os.environ.get("FUNKER_WORKDIR", ""))
-        runs_elsewhere = settings.isolation == "process" and not self._directory
+        runs_elsewhere = settings.preload and not self._directory
         self._command = [
             command[0],
             *(map(absolute_if_path, command[1:]) if runs_elsewhere else command[1:]),

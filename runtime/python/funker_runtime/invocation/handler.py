@@ -63,6 +63,10 @@ class RawHandler:
         """Return the CPU seconds of the handler's subprocess, while it is running."""
         return 0.0
 
+    def waited_us(self) -> int:
+        """Return how long the handler's subprocess has waited for a core, in microseconds."""
+        return 0
+
     def peak_memory(self) -> int:
         """Return the peak memory of the handler's subprocess, in bytes."""
         return 0

@@ -7,8 +7,9 @@ worker_events           converts workers' messages and exits into events for the
 container_isolation     `container`, main process side: one worker for the replica's only call
 
 process_isolation       `process`, main process side: a fresh worker per call, many at once
-zygote                  loads the handler once for all workers
+zygote                  the ancestor of all workers, which may preload the handler
 fork_per_call           forks a worker for each call of a slot, and cleans up after the call
+rehearsal               imports and warms up in the zygote what each worker would need
 huge_pages              makes forks cheaper with transparent huge pages
 
 no_isolation            `none`, main process side: one shared process for all calls

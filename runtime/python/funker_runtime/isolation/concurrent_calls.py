@@ -34,6 +34,7 @@ from typing import TYPE_CHECKING, Any, NoReturn
 
 from funker.client import call_context
 from funker.protocol.defaults import DEFAULT_SHARED_SLOTS
+from funker_runtime import linux
 from funker_runtime.codec import error_report
 from funker_runtime.invocation import event_loop, worker_link
 from funker_runtime.invocation.handler import Handler, RawHandler, invoke, invoke_async, is_async
@@ -136,7 +137,8 @@ class SequentialRunner(_Runner):
     _running = ""
 
     def serve(self) -> NoReturn:
-        self._clock = worker.uncontended_clock(self._function, keep_open=True)
+        is_raw = isinstance(self._function, RawHandler)  # its calls may run in a subprocess
+        self._clock = None if is_raw else linux.UncontendedClock(keep_open=True)
         self._pipes = call_batch.OutputPipes()
         signal.signal(STOP_SIGNAL, self._stop)
         self._send_loaded()

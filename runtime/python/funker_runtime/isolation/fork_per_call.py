@@ -1,7 +1,7 @@
 """A slot's supervisor: forks a fresh worker for each call, and cleans up after the call.
 
-The zygote forks the supervisor with the handler already loaded. The next worker is preforked, so
-that no call waits for a fork, and is handed to the main process after the cleanup. Only one call at
+The next worker is preforked, so that no call waits for a fork, and is handed to the main process
+after the cleanup. Unless the handler is preloaded, the worker imports it then. Only one call at
 a time therefore runs under a supervisor, and all other descendants belong to that call.
 
 After a fork, each page that a process writes to is copied (copy-on-write), and Python writes almost
@@ -31,6 +31,7 @@ import socket
 import struct
 import sys
 import time
+from collections.abc import Callable
 from typing import TYPE_CHECKING, NamedTuple, NoReturn
 
 from funker.protocol.messages import JSON
@@ -46,8 +47,10 @@ except ImportError:
     _signal = signal
 
 if TYPE_CHECKING:
-    from funker_runtime.invocation.handler import Handler
     from funker_runtime.sandbox.call_setup import CallSetup
+
+#: Prepares a new worker, given its link.
+WorkerLoader = Callable[[socket.socket], worker.Loaded]
 
 #: Time limit for the cleanup, after which the replica exits. A slow disk may delete only a thousand
 #: files per second.
@@ -80,7 +83,7 @@ class SlotSupervisor:
         *,
         zygote: int,
         control: socket.socket,
-        function: Handler,
+        load: WorkerLoader,
         setup: CallSetup,
         max_body: int,
     ) -> None:
@@ -91,7 +94,7 @@ class SlotSupervisor:
         self._namespace_ends_with_main = linux.namespace_ends_with(linux.parent(zygote))
         self._set_death_signal = linux.prepare_death_signal(signal.SIGKILL)
         self._control = control
-        self._function = function
+        self._load = load
         self._setup = setup
         setup.bind_slot(number)
         self._max_body = max_body
@@ -222,25 +225,11 @@ class SlotSupervisor:
             os.close(self._out)
             os.close(self._err)
             self._setup.enter()
-            if isinstance(self._function, handler.RawHandler):
-                self._function.start()
-            handler.invoke(
-                dict, _WARM_UP_CALL, b'{"x":1}'
-            )  # pre-fault the pages that a call touches
-            # A sandboxed call must find no descriptors of the runtime besides its link.
-            clock = worker.uncontended_clock(self._function, keep_open=False)
+            handler.invoke(dict, _WARM_UP_CALL, b'{"x":1}')  # pre-faults the pages of a call
         except BaseException:  # noqa: BLE001 - logged
             sys.excepthook(*sys.exc_info())
             os._exit(1)
-        worker.run(
-            lambda: worker.serve(
-                worker_end,
-                self._function,
-                max_body=self._max_body,
-                wait_to_exit=False,
-                clock=clock,
-            )
-        )
+        worker.run(lambda: worker.serve(worker_end, self._load(worker_end), self._max_body))
 
 
 def _reset_pipe(pipe: int) -> None:

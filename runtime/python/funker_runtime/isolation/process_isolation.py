@@ -24,7 +24,15 @@ import zmq
 
 from funker.util import linux_calls
 from funker_runtime import linux
-from funker_runtime.events import Died, Event, Loaded, PoolDied, Preparing, ResultStreamStarted
+from funker_runtime.events import (
+    Died,
+    Event,
+    Loaded,
+    LoadFailed,
+    PoolDied,
+    Preparing,
+    ResultStreamStarted,
+)
 from funker_runtime.invocation import worker_link
 from funker_runtime.isolation.worker_events import (
     OUTPUT_TIMEOUT_S,
@@ -42,6 +50,7 @@ if TYPE_CHECKING:
     from funker_runtime.events import Start
     from funker_runtime.log import Log, Source
     from funker_runtime.sandbox.shared_memory import CallStartTimes
+    from funker_runtime.settings import Settings
 
 #: Maximum messages to read from the control socket per poll.
 _BATCH_SIZE = 16
@@ -62,6 +71,8 @@ class _SlotWorker:
         self.link: socket.socket | None = None
         self.pidfd = -1
         self.warm_rounds = 0
+        #: When the worker must have loaded the handler, if it is doing that.
+        self.load_deadline = _NEVER
         #: How the worker died. None while it is alive.
         self.exit_reason: str | None = None
         self.killed = False
@@ -85,16 +96,14 @@ class ProcessIsolation:
         err: int,
         log: Log,
         start_times: CallStartTimes,
-        *,
-        slots: int,
-        max_body: int,
+        settings: Settings,
     ) -> None:
         self.leader = pid
         self._pid = pid
         self._control = control
         self._log = log
         self._start_times = start_times
-        self._max_body = max_body
+        self._settings = settings
         self._output = Output(out, err, log)
         self._sandbox_status = ""
         #: Whether each worker has to load the handler itself.
@@ -103,7 +112,7 @@ class ProcessIsolation:
         self._pool_died = False
         # The seccomp notification descriptor, for calls that change a process's scheduling.
         self._listener = -1
-        self._slot_workers = [_SlotWorker(number) for number in range(slots)]
+        self._slot_workers = [_SlotWorker(number) for number in range(settings.slots)]
         self._links: dict[int, _SlotWorker] = {}
         self._zygote_exit_reason: str | None = None  # how the zygote died
         self._killed = False
@@ -123,7 +132,7 @@ class ProcessIsolation:
         return min(
             self._output_deadline,
             self._exit_deadline,
-            *(slot_worker.output_deadline for slot_worker in self._slot_workers),
+            *(min(each.output_deadline, each.load_deadline) for each in self._slot_workers),
         )
 
     def events(self, ready: dict[Any, int]) -> list[Event]:
@@ -145,6 +154,11 @@ class ProcessIsolation:
         for slot_worker in self._slot_workers:
             if now >= slot_worker.output_deadline:
                 self._report_death(slot_worker, events)
+            if now >= slot_worker.load_deadline:
+                slot_worker.load_deadline = _NEVER
+                self._pool_died = True
+                self.kill(slot_worker.number)
+                events.append(LoadFailed(self._settings.load_timeout_message, ""))
         if now >= self._output_deadline:
             self._output_deadline = _NEVER
             self._report_pool_death(self._zygote_exit_reason or "died", events)
@@ -199,7 +213,7 @@ class ProcessIsolation:
             return False
         try:
             received = worker_link.receive(
-                slot_worker.link, flags=socket.MSG_DONTWAIT, limit=self._max_body + 1
+                slot_worker.link, flags=socket.MSG_DONTWAIT, limit=self._settings.max_body + 1
             )
             if received is None:
                 self._close_link(slot_worker)
@@ -228,6 +242,7 @@ class ProcessIsolation:
 
     def _warm(self, slot_worker: _SlotWorker, events: list[Event]) -> None:
         slot_worker.warm_rounds += 1
+        slot_worker.load_deadline = _NEVER
         if slot_worker.warm_rounds <= WARM_UP_ROUNDS:
             self._send(slot_worker, {"warm": True}, b'{"x":1}')
         elif slot_worker.warm_rounds == WARM_UP_ROUNDS + 1:
@@ -351,6 +366,7 @@ class ProcessIsolation:
         # Load during a warm-up round, not at the fork, so that its output is attributed to no call.
         if self._loads_per_worker:
             slot_worker.warm_rounds = min(slot_worker.warm_rounds, WARM_UP_ROUNDS)
+            slot_worker.load_deadline = time.monotonic() + self._settings.load_timeout
         if slot_worker.warm_rounds <= WARM_UP_ROUNDS:
             self._send(slot_worker, {"warm": True}, b'{"x":1}')
         else:

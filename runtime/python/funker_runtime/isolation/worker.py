@@ -11,9 +11,8 @@ session and process group, and talks to the main process over one socket (`worke
                     | {"error": {…}}, each with `process`, the call's resource usage
     main → worker   {"end": true}, after a result
 
-With `isolation: process`, `fork_per_call` forks the worker with the handler already loaded. Such a
-worker exits without waiting for "end". It never sends "loaded", and sends "failed" only if a
-handler in another language can't be loaded.
+With `isolation: process`, `fork_per_call` forks the worker. Such a worker exits without waiting for
+"end". It never sends "loaded": it loads the handler before it echoes its first "warm".
 """
 
 from __future__ import annotations
@@ -26,7 +25,7 @@ import socket
 import sys
 from collections.abc import Callable
 from resource import RUSAGE_CHILDREN, RUSAGE_SELF, getrusage
-from typing import TYPE_CHECKING, Any, NoReturn
+from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn
 
 from funker.protocol.messages import JSON
 from funker_runtime import linux
@@ -39,6 +38,7 @@ from funker_runtime.invocation.worker_link import (
     send,
     send_outcome,
 )
+from funker_runtime.sdk import hooks
 
 if TYPE_CHECKING:
     from funker_runtime.settings import Settings
@@ -50,6 +50,16 @@ Loader = Callable[["Settings"], Handler]
 MAXRSS_UNIT_BYTES = 1 if sys.platform == "darwin" else 1024
 
 
+class Loaded(NamedTuple):
+    """A worker that is ready for its call."""
+
+    function: Handler
+    #: Only a forked worker has one, because its start is part of each call's cost.
+    clock: linux.UncontendedClock | None = None
+    #: How long it has occupied its slot to load the handler, by that clock.
+    load_us: int = 0
+
+
 def main(link: socket.socket, loader: Loader, settings: Settings) -> NoReturn:
     """Load the handler and serve one call."""
     prepare_streams()
@@ -59,7 +69,7 @@ def main(link: socket.socket, loader: Loader, settings: Settings) -> NoReturn:
         private_mounts.read_only(os.getcwd())  # noqa: PTH109 - pathlib costs 5 ms of the start
     function = load(link, loader, settings)
     send(link, {"loaded": True})
-    serve(link, function, max_body=settings.max_body, wait_to_exit=True)
+    serve(link, Loaded(function), settings.max_body)
 
 
 def load(link: socket.socket, loader: Loader, settings: Settings) -> Handler:
@@ -73,8 +83,8 @@ def load(link: socket.socket, loader: Loader, settings: Settings) -> Handler:
         if isinstance(function, RawHandler):
             function.start()
             function.load()
-        if settings.isolation == "none" and "funker_runtime.sdk.hooks" in sys.modules:
-            sys.modules["funker_runtime.sdk.hooks"].run()  # once for all calls
+        if settings.isolation == "none":
+            hooks.run()  # once for all calls
     except Exception as error:  # noqa: BLE001 - an import can raise anything
         send(link, {"failed": error_report.describe(error)})
         exit_process(1)
@@ -82,20 +92,14 @@ def load(link: socket.socket, loader: Loader, settings: Settings) -> Handler:
     return function
 
 
-def serve(
-    link: socket.socket,
-    function: Handler,
-    *,
-    max_body: int,
-    wait_to_exit: bool,
-    clock: linux.UncontendedClock | None = None,
-) -> NoReturn:
-    """Wait for a call, run it, and exit. With `wait_to_exit`, exit only when allowed to."""
+def serve(link: socket.socket, loaded: Loaded, max_body: int) -> NoReturn:
+    """Wait for a call, run it, and exit. A container's worker exits only when allowed to."""
+    function, clock, load_us = loaded
     raw_handler = function if isinstance(function, RawHandler) else None
     while True:
         if raw_handler is not None:
             raw_handler.wait(link)
-        cpu_start = cpu_seconds(raw_handler)  # don't charge loading and warm-up to the call
+        cpu_start = cpu_seconds(raw_handler)
         if (received := receive(link)) is None:
             os._exit(0)  # the main process exited without sending a call
         message, body = received
@@ -104,10 +108,22 @@ def serve(
                 _load(link, raw_handler)
             send(link, message, invoke(dict, {"content_type": JSON}, body or b"")[1])
             continue
+        start_us = 0
+        if clock is not None:
+            waited_us = raw_handler.waited_us() if raw_handler is not None else 0
+            start_us = max(load_us - waited_us, int(cpu_start * 1e6))
+            cpu_start = 0.0
         has_result = run_call(
-            link, function, message, body, max_body=max_body, cpu_start=cpu_start, clock=clock
+            link,
+            function,
+            message,
+            body,
+            max_body=max_body,
+            cpu_start=cpu_start,
+            clock=clock,
+            start_us=start_us,
         )
-        if has_result and wait_to_exit:
+        if has_result and clock is None:
             receive(link)  # process teardown takes CPU time, so let the result go out first
         exit_process(0)
 
@@ -129,12 +145,14 @@ def run_call(
     max_body: int,
     cpu_start: float = 0.0,
     clock: linux.UncontendedClock | None = None,
+    start_us: int = 0,
     warm_up: bool = False,
 ) -> bool:
     """Run a call and send its outcome. Return whether the handler returned a result.
 
     `cpu_start` is the value of `cpu_seconds` before the call. A `warm_up` call runs no hooks.
-    With a `clock`, the outcome's resource usage includes `uncontended_us`.
+    With a `clock`, the outcome's resource usage includes `uncontended_us`. That begins with
+    `start_us`, the time that a forked worker has needed before the call.
     """
     started_us = clock.now_us() if clock else 0
     message["call"]["outlet"] = link, None, max_body
@@ -144,9 +162,9 @@ def run_call(
     if id := message["call"].get("id"):
         os.environ["FUNKER_CALL_ID"] = id
     try:
-        if not warm_up and "funker_runtime.sdk.hooks" in sys.modules:
+        if not warm_up and hooks.registered:
             send(link, {"prepared": False})
-            sys.modules["funker_runtime.sdk.hooks"].run()
+            hooks.run()
             send(link, {"prepared": True})
         outcome, result_body = result_message(
             invoke(function, message["call"], require_body(body)), max_body
@@ -156,14 +174,10 @@ def run_call(
         result_body = None
     usage = _resource_usage(function, cpu_start)
     if clock:
-        usage["uncontended_us"] = max(0, clock.now_us() - started_us)
+        usage["uncontended_us"] = start_us + max(0, clock.now_us() - started_us)
+        usage["start_us"] = start_us
     send_outcome(link, {**outcome, "process": usage}, result_body)
     return "error" not in outcome
-
-
-def uncontended_clock(function: Handler, *, keep_open: bool) -> linux.UncontendedClock | None:
-    """Return a clock for calls in this thread. None if the handler runs in a subprocess."""
-    return None if isinstance(function, RawHandler) else linux.UncontendedClock(keep_open=keep_open)
 
 
 def cpu_seconds(raw_handler: RawHandler | None = None) -> float:
@@ -186,17 +200,6 @@ def _resource_usage(function: Handler, cpu_start: float) -> dict[str, int]:
         seconds = seconds + function.cpu_seconds()
         memory = max(memory, function.peak_memory())
     return {"cpu_us": int(seconds * 1e6), "memory": memory}
-
-
-def run_dummy_calls(rounds: int) -> None:
-    """Run dummy calls, so that processes forked later inherit warm code and memory."""
-    main_link, link = linux.message_pair()
-    with main_link, link:
-        for _ in range(rounds):
-            send(main_link, {"call": {"content_type": JSON}}, b'{"x":1}')
-            message, body = receive(link) or ({}, b"")
-            run_call(link, dict, message, body, max_body=len(body or b"") + 1, warm_up=True)
-            receive(main_link)
 
 
 def prepare_streams() -> None:

@@ -28,6 +28,7 @@ WARM_UP_ROUNDS = 3
 
 #: The error codes that a worker may report instead of `function_error`.
 WORKER_ERROR_CODES = ("payload_too_large", "bad_request", "init_failed")
+_USAGE_FIELDS = ("cpu_us", "memory", "uncontended_us", "start_us")
 #: Upper bound on plausible usage values: over ten years in microseconds, or a petabyte.
 _MAX_USAGE_VALUE = 10**15
 
@@ -101,7 +102,7 @@ def _valid_usage(process: Any) -> dict[str, int]:
     """Return the resource usage in a worker's report, without implausible values."""
     if type(process) is not dict:
         return {}
-    usage = {name: process.get(name) for name in ("cpu_us", "memory", "uncontended_us")}
+    usage = {name: process.get(name) for name in _USAGE_FIELDS}
     return {
         name: value
         for name, value in usage.items()

@@ -20,14 +20,16 @@ from funker_runtime.sandbox import (
     shared_memory,
 )
 
-#: Time limit for cleaning up what a previous supervisor left in /dev/shm.
-_SHM_CLEANUP_TIMEOUT_S = 5.0
+#: Time limit for cleaning up what a previous supervisor left in /dev/shm and /tmp.
+_SWEEP_TIMEOUT_S = 5.0
 
 
 class CallSetup:
     """`residue` is the sandbox status, and `listener` the descriptor for `process_priorities`.
 
-    `shared` are the paths that all calls may write to.
+    `shared` are the paths that all calls may write to, and `swept` those that they share until
+    the cleanup. If /tmp is one of the latter, calls get no directories within it. With
+    `keeps_directory`, a call starts in the working directory instead of its own.
     """
 
     def __init__(
@@ -35,19 +37,28 @@ class CallSetup:
         residue: str,
         sandbox: landlock.Sandbox | None,
         ulimits: Mapping[str, int],
-        memory: shared_memory.SharedMemory | None,
+        swept: Sequence[shared_memory.SweptDirectory] = (),
         listener: int = -1,
         shared: Sequence[str] = (),
+        *,
+        keeps_directory: bool = False,
     ) -> None:
         self.listener = listener
         self.residue = residue
         self._sandbox = sandbox
         self._limits = ulimits
-        self._memory = memory
+        self.swept = swept
         self._shared = shared
         self._mounts_tmp = private_tmp.is_mounted()
         # Read TMPDIR before `take` changes it.
-        self._directories = call_directories.Directories(call_directories.base(os.environ))
+        base = call_directories.base(os.environ)
+        self._directories = call_directories.Directories(base)
+        self._tmp = [each.path for each in swept if each.path == private_tmp.DIRECTORY]
+        self._uses_tmp = base in self._tmp
+        self._keeps_directory = keeps_directory
+        self._variables: Sequence[str] = ("TMPDIR", "HOME", "PWD")
+        if keeps_directory:  # another home may have files that the handler reads
+            self._variables = ("TMPDIR", "HOME") if os.getenv("HOME") == base else ("TMPDIR",)
         # The Landlock ruleset of each existing directory.
         self._rules: dict[str, int] = {}
         # The directory that `take` returned last.
@@ -55,9 +66,9 @@ class CallSetup:
         self._reseed_functions = random_numbers.reseed_functions()
 
     def bind_slot(self, slot: int) -> None:
-        if self._memory is not None:
-            self._memory.bind_slot(slot)
-            self._memory.clear(time.monotonic() + _SHM_CLEANUP_TIMEOUT_S)
+        for swept in self.swept:
+            swept.bind_slot(slot)
+            swept.clear(time.monotonic() + _SWEEP_TIMEOUT_S)
 
     def take(self) -> str:
         """Return an empty directory, and prepare the next worker's environment.
@@ -65,9 +76,11 @@ class CallSetup:
         This runs in the supervisor, because a forked worker would copy each page that it touches.
         Raises `OSError`.
         """
-        self._directory = directory = self._directories.take()
-        os.chdir(directory)
-        for name in ("TMPDIR", "HOME", "PWD"):
+        directory = private_tmp.DIRECTORY if self._uses_tmp else self._directories.take()
+        self._directory = directory
+        if not self._keeps_directory:
+            os.chdir(directory)
+        for name in self._variables:
             os.environ[name] = directory
         if "tempfile" in sys.modules:
             sys.modules["tempfile"].__dict__["tempdir"] = None  # forget the cached directory
@@ -77,7 +90,7 @@ class CallSetup:
         os.dup2(stdin, 0)
         os.close(stdin)
         if self._sandbox is not None and directory not in self._rules:
-            self._rules[directory] = self._sandbox.rules(directory)
+            self._rules[directory] = self._sandbox.rules(directory, *self._tmp)
         return directory
 
     def enter(self) -> None:
@@ -108,15 +121,13 @@ class CallSetup:
             self._rules[self._directory] = rules
         os.chdir(self._directory)  # files can't be renamed between the old mount and the new one
 
-    def clear_shared_memory(self, deadline: float) -> bool:
-        """Remove the last call's files from /dev/shm. Return False on failure."""
-        return self._memory is None or self._memory.clear(deadline)
-
     def release(self, directory: str, deadline: float) -> bool:
         """Recycle or remove a directory after its call. Return False on failure.
 
         Stops at `deadline` (time.monotonic()).
         """
+        if self._uses_tmp:
+            return True
         is_clean = self._directories.release(directory, deadline)
         if directory not in self._directories and directory in self._rules:
             os.close(self._rules.pop(directory))
@@ -124,7 +135,7 @@ class CallSetup:
 
     def reset_directory(self, directory: str) -> bool:
         """Undo the last call's changes to the next call's directory. Return False on failure."""
-        return self._directories.reset(directory)
+        return self._uses_tmp or self._directories.reset(directory)
 
     def close(self, deadline: float) -> None:
         self._directories.close(deadline)

@@ -40,8 +40,7 @@ def clean(
         leftovers.append(f"{alive} processes" if alive > 1 else f"{alive} process")
     if not setup.release(directory, deadline):
         leftovers.append(directory)
-    if not setup.clear_shared_memory(deadline):
-        leftovers.append("/dev/shm")  # noqa: S108 - only a name
+    leftovers += [swept.path for swept in setup.swept if not swept.clear(deadline)]
     leftovers += [
         f"the mode of {path}" for path in keep.values() if not setup.reset_directory(path)
     ]

@@ -32,7 +32,7 @@ def load(loader: Callable[[Settings], Handler], settings: Settings) -> Handler:
         with contextlib.suppress(OSError):
             _rules.append(landlock.ruleset_hiding(os.path.realpath(key.path)))
     os.environ.pop("FUNKER_KEY_FILE", None)
-    if settings.isolation == "container":
+    if not settings.preload:
         hide_key()
     return loader(settings)
 

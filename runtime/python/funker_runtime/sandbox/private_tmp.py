@@ -1,4 +1,4 @@
-"""Gives a local replica, and each of its calls under `isolation: process`, a /tmp of its own.
+"""Gives a local replica, and each of its calls under `preload`, a /tmp of its own.
 
 Each is a tmpfs in a mount namespace, so it disappears with its processes. The function itself may
 be in the machine's /tmp: its source, its Python or its sockets. Those entries stay visible.
@@ -53,6 +53,16 @@ def mount_for_replica(volumes: Iterable[str]) -> None:
         _volumes.extend(filter(os.path.isdir, volumes))
 
 
+def mount_for_slot(writable: Sequence[str]) -> None:
+    """Replace /tmp for good. Its entries that stay are read-only, except `writable`."""
+    private_mounts.replace(DIRECTORY, _within(writable), read_only=_entries_in_use())
+    os.chdir(os.getcwd())  # otherwise the cwd would remain the writable directory under the mount
+
+
+def _within(paths: Iterable[str]) -> list[str]:
+    return [path for path in map(os.path.realpath, paths) if path.startswith(f"{DIRECTORY}/")]
+
+
 def mount_for_call(writable: Sequence[str]) -> None:
     """Replace the replica's /tmp, whose files stay readable. Raises `OSError`.
 
@@ -71,9 +81,7 @@ def mount_for_call(writable: Sequence[str]) -> None:
             empty_directories += [directory for directory, _, _ in os.walk(path)]
         else:
             kept.append(path)
-    paths = map(os.path.realpath, [*writable, *_volumes])
-    shared = [path for path in paths if path.startswith(f"{DIRECTORY}/")]
-    private_mounts.replace(DIRECTORY, shared, read_only=kept)
+    private_mounts.replace(DIRECTORY, _within([*writable, *_volumes]), read_only=kept)
     for directory in empty_directories:
         os.makedirs(directory, exist_ok=True)
 

@@ -24,6 +24,7 @@ from funker_runtime import linux
 from funker_runtime.sandbox import (
     call_directories,
     capabilities,
+    emptied_tmp,
     landlock,
     private_tmp,
     seccomp,
@@ -49,16 +50,18 @@ _PR_SET_NO_NEW_PRIVS = 38
 def restrict(
     ulimits: Mapping[str, int],
     writable: Sequence[str] = (),
-    memory: shared_memory.SharedMemory | None = None,
+    swept: Sequence[shared_memory.SweptDirectory] = (),
+    *,
+    keeps_directory: bool = False,
 ) -> CallSetup:
     """Irreversibly restrict this process, and test what the machine enforces.
 
-    Call this in the single-threaded ancestor of all workers, once the handler has loaded. Calls may
-    write to `writable`, to a container's mounts and, if `memory` is given, to /dev/shm.
+    Call this in the single-threaded ancestor of all workers, once a preloaded handler has loaded.
+    Calls may write to `writable`, to a container's mounts and to `swept`.
     Raises `SettingError` if a path in `writable` doesn't exist.
     """
     if not linux.LINUX:
-        return CallSetup(f"off: {sys.platform} has no Landlock", None, ulimits, memory)
+        return CallSetup(f"off: {sys.platform} has no Landlock", None, ulimits, swept)
     shared = writable_paths.shared(writable)
     _disable_core_dumps()
     _raise_oom_score()
@@ -74,24 +77,30 @@ def restrict(
     reason, listener = _filter_system_calls()
     if reason:
         gaps.append(reason)
+
+    def setup(status: str, sandbox: landlock.Sandbox | None = None) -> CallSetup:
+        return CallSetup(
+            status, sandbox, ulimits, swept, listener, shared, keeps_directory=keeps_directory
+        )
+
     try:
         abi = landlock.abi()
     except OSError as error:
-        reason = _WITHOUT_LANDLOCK.get(error.errno or 0, str(error))
-        return CallSetup(f"off: {reason}", None, ulimits, memory, listener, shared)
+        return setup(f"off: {_WITHOUT_LANDLOCK.get(error.errno or 0, str(error))}")
     if landlock_gaps := landlock.describe_gaps(abi):
         gaps.insert(0, f"with this kernel (Landlock {abi}) {landlock_gaps}")
     always_writable = [path for path in writable_paths.DEVICES if os.path.exists(path)]
-    if memory is not None:
+    swept_paths = [each.path for each in swept]
+    if shared_memory.DIRECTORY in swept_paths:
         always_writable.append(shared_memory.DIRECTORY)
     sandbox = landlock.Sandbox(abi, [*always_writable, *shared])
     if reason := _self_test(sandbox):
-        return CallSetup(f"off: {reason}", None, ulimits, memory, listener, shared)
+        return setup(f"off: {reason}")
     level = "partial" if gaps else "enforced"
-    if shared:
-        gaps.append(f"calls share {', '.join(shared)}")
-    status = f"{level}: {'; '.join(gaps)}" if gaps else level
-    return CallSetup(status, sandbox, ulimits, memory, listener, shared)
+    kept = emptied_tmp.entries() if private_tmp.DIRECTORY in swept_paths else []
+    if named := sorted({*shared, *(path for path in kept if os.access(path, os.W_OK))}):
+        gaps.append(f"calls share {', '.join(named)}")
+    return setup(f"{level}: {'; '.join(gaps)}" if gaps else level, sandbox)
 
 
 #: The reason why Landlock is unavailable, by errno.

@@ -3,7 +3,8 @@
 `sem_open`, `shm_open` and Python's `multiprocessing` can only create their files in /dev/shm, so
 concurrent calls share that directory, and nothing records which call created a file. But a file
 can't belong to a call that started after the file's last change. The cleanup after a call therefore
-removes all files that are older than every running call.
+removes all files that are older than every running call. The same empties the /tmp of a replica
+with one slot.
 """
 
 from __future__ import annotations
@@ -64,15 +65,16 @@ class CallStartTimes:
         self._times.madvise(mmap.MADV_DONTFORK)
 
 
-class SharedMemory:
-    """Cleans up the calls' files in /dev/shm. Each supervisor inherits its own instance."""
+class SweptDirectory:
+    """Cleans up the calls' files in a directory. Each supervisor inherits its own instance."""
 
-    def __init__(self, start_times: CallStartTimes) -> None:
+    def __init__(self, path: str, start_times: CallStartTimes) -> None:
+        self.path = path
         self._start_times = start_times
         self._slot = 0
-        # Files created while the handler was imported. They are shared by all calls, and kept.
-        self._imported = frozenset(os.listdir(DIRECTORY))
-        self._mode = stat.S_IMODE(os.stat(DIRECTORY).st_mode)
+        # The image's files, mounts, and those of a preloaded handler. They are kept.
+        self._kept = frozenset(os.listdir(self.path))
+        self._mode = stat.S_IMODE(os.stat(self.path).st_mode)
         #: The directory's ctime when it was last seen without files of calls.
         self._empty_since = 0
 
@@ -84,18 +86,18 @@ class SharedMemory:
         """Remove the files that no running call can own. Return False on failure."""
         self._start_times.clear(self._slot)
         try:
-            state = os.stat(DIRECTORY)
+            state = os.stat(self.path)
             if (changed := state.st_ctime_ns) == self._empty_since:
                 return True
             if stat.S_IMODE(state.st_mode) != self._mode:
-                os.chmod(DIRECTORY, self._mode)  # the directory may belong to the user
+                os.chmod(self.path, self._mode)  # the directory may belong to the user
             now = time.clock_gettime_ns(_CLOCK_REALTIME_COARSE)
-            new_names = [name for name in os.listdir(DIRECTORY) if name not in self._imported]
+            new_names = [name for name in os.listdir(self.path) if name not in self._kept]
             if not new_names and changed < now:  # a second change in the same tick would be missed
                 self._empty_since = changed
             # Read this after the listing, so that calls that start later can't own these files.
             earliest_start = self._start_times.earliest()
-            paths = [os.path.join(DIRECTORY, name) for name in new_names]
+            paths = [os.path.join(self.path, name) for name in new_names]
             return not [path for path in paths if not _remove(path, earliest_start, deadline)]
         except OSError:
             return False

@@ -56,6 +56,19 @@ def mounts(mountinfo: str, scratch: str) -> list[str]:
     )
 
 
+def is_own(mountinfo: str, directory: str, entries: Sequence[str]) -> bool:
+    """Return whether a container's directory with these entries is shared with nothing outside.
+
+    A mount must be a tmpfs with nothing but other mounts, because a host's /tmp may be a tmpfs too.
+    """
+    types = {
+        _unescaped(line.split(" ")[4]): line.partition(" - ")[2].split(" ")[0]
+        for line in mountinfo.splitlines()
+    }
+    is_new = all(any(_contains(entry, target) for target in types) for entry in entries)
+    return directory not in types or (types[directory] == "tmpfs" and is_new)
+
+
 def _contains(directory: str, path: str) -> bool:
     return directory == "/" or f"{path}/".startswith(f"{directory}/")
 

@@ -106,11 +106,11 @@ class Swarm:
         ({"isolation": "none"}, {"uncontended_s": None, "cpu_share": 0.0}, 10),  # an earlier router
         ({"isolation": "none"}, {"visits": True}, 10),
         ({"isolation": "none"}, {"uncontended_s": 0.001, "cpu_share": 0.1}, 10),
-        ({"isolation": "process"}, {"uncontended_s": 0.001, "cpu_share": 0.1}, 4),
+        ({"isolation": "process"}, {}, 3),
         ({"isolation": "container"}, {}, 10),
     ],
 )
-def test_the_cap_for_the_cores_allows_for_cpu_limits_and_forks(
+def test_the_cap_for_the_cores_allows_for_cpu_limits(
     settings: dict[str, Any], metrics: dict[str, Any], expected: int
 ) -> None:
     swarm = Swarm(add_function(**settings))

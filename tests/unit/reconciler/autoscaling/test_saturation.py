@@ -4,7 +4,7 @@ import pytest
 
 from funker.backends.models import AdoptedService
 from funker.protocol.status import FunctionStatus, RecentCalls
-from funker.reconciler.autoscaling.autoscaler import slots_hint
+from funker.reconciler.autoscaling.autoscaler import churn_hint, preload_hint, slots_hint
 from funker.reconciler.autoscaling.recommender import ScaleHistory, Stats, decide
 from funker.reconciler.autoscaling.saturation import describe_saturation
 from funker.reconciler.autoscaling.usage import Load
@@ -89,7 +89,7 @@ def test_a_slow_start_is_not_blamed_on_the_maximum():
     ("fields", "option"),
     [
         ({}, "deploy --slots 32"),
-        ({"one_shot": True}, "deploy --isolation process --slots 32"),
+        ({"one_shot": True}, "deploy --isolation process --preload --slots 32"),
         ({"cpu_share": 0.9}, ""),
         ({"cpu_share": 0}, ""),
         ({"slots": 4}, ""),
@@ -101,3 +101,32 @@ def test_many_replicas_whose_only_call_mostly_waits_are_advised_slots(fields, op
     hint = slots_hint(Stats(wanted=9, ready=9, **waiting | fields))
     assert option in hint
     assert bool(hint) == bool(option)
+
+
+@pytest.mark.parametrize(
+    ("fields", "is_advised"),
+    [
+        ({}, True),
+        ({"waiting_s": None, "arrivals": 4}, True),  # they take all the starts
+        ({"waiting_s": None}, False),
+        ({"service_s": 60}, False),
+        ({"ready": 2}, False),  # they wait for other calls
+        ({"one_shot": False}, False),
+    ],
+)
+def test_calls_that_mainly_wait_for_containers_are_advised_a_process(fields, is_advised):
+    waiting = {"ready": 0, "waiting_s": 5, "service_s": 0.05, "recycle_s": 8, "arrivals": 0.1}
+    hint = churn_hint(Stats(wanted=2, cores=2, **waiting | fields))
+    assert ("--isolation process" in hint) == is_advised
+
+
+@pytest.mark.parametrize(
+    ("preload", "start_s", "whole_s", "is_advised"),
+    [(False, 1, 1.1, True), (False, 1, 5, False), (False, 0.01, 0.01, False), (True, 1, 1, False)],
+)
+def test_an_import_that_takes_most_of_a_call_is_advised_preload(
+    preload, start_s, whole_s, is_advised
+):
+    status = FunctionStatus(process_start_s=start_s, uncontended_s=whole_s)
+    spec = deployed(isolation="process", preload=preload).spec
+    assert ("--preload" in preload_hint(spec, status)) == is_advised

@@ -15,7 +15,7 @@ from funker_runtime.sandbox import no_internet
 default = multiprocessing.context._default_context
 default._default_context = multiprocessing.get_context("forkserver")
 no_internet.sys = types.SimpleNamespace(version_info=(3, 14))
-no_internet.load(lambda _: None, types.SimpleNamespace(isolation="process"))
+no_internet.load(lambda _: None, types.SimpleNamespace(preload=True))
 if sys.argv[1]:
     multiprocessing.set_start_method(sys.argv[1])
 with multiprocessing.Pool(1) as pool:

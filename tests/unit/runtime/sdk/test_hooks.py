@@ -9,7 +9,7 @@ from funker_runtime.sdk import hooks
 
 
 def test_hooks_run_in_order_and_remain_callable(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(hooks, "_hooks", [])
+    monkeypatch.setattr(hooks, "registered", [])
     ran = []
 
     @funker.after_fork
@@ -24,6 +24,6 @@ def test_hooks_run_in_order_and_remain_callable(monkeypatch: pytest.MonkeyPatch)
 
 
 def test_an_exception_in_a_hook_is_raised(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(hooks, "_hooks", [lambda: 1 / 0])
+    monkeypatch.setattr(hooks, "registered", [lambda: 1 / 0])
     with pytest.raises(ZeroDivisionError):
         hooks.run()

@@ -41,7 +41,7 @@ def round_trip(**fields) -> tuple[FunctionSpec, FunctionSpec]:
         {"timeout": "90s", "max_stream": "1h", "max_body": "64m", "handler": "app:run"},
         {"calls": {"idempotent": True, "retries": 3}, "triggers": {"schedule": "@daily"}},
         {"may_call": "add,shop_*", "public": True, "http_host": "a.example", "http_path": "/x"},
-        {"isolation": "process", "slots": 4, "ulimits": {"as": "1g", "cpu": 3}},
+        {"isolation": "process", "preload": True, "slots": 4, "ulimits": {"as": "1g", "cpu": 3}},
         {"isolation": "process", "writable": ("/data", "/srv")},
         {"isolation": "none", "max_calls": 10, "max_memory": "1g"},
         {"env": {"A": "{{ x }}", "B": "{{.Node.ID}}", "FUNKER_ROUTER": "direct"}},

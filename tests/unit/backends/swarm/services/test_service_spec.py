@@ -215,10 +215,13 @@ def test_policies_change_no_task_and_isolation_does() -> None:
 
     assert template() == template(scale=ScalePolicy(), calls=CallPolicy(retries=3))
     limits = {"nproc": 64, "as": 1 << 30}
-    one = template(isolation="process", slots=4, ulimits=limits, writable=("/srv/b", "/srv/a"))
+    one = template(
+        isolation="process", preload=True, slots=4, ulimits=limits, writable=("/srv/b", "/srv/a")
+    )
     added = set(one["ContainerSpec"]["Env"]) - set(template()["ContainerSpec"]["Env"])
     assert added == {
         "FUNKER_ISOLATION=process",
+        "FUNKER_PRELOAD=True",
         "FUNKER_SLOTS=4",
         "FUNKER_ULIMITS=as=1073741824,nproc=64",
         "FUNKER_WRITABLE=/srv/a:/srv/b",
