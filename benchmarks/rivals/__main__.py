@@ -11,6 +11,8 @@ from benchmarks.rig import publishing
 from benchmarks.rivals import (
     adopted,
     chart,
+    fan_out,
+    fresh_process,
     function,
     installed,
     jobs,
@@ -24,6 +26,8 @@ from benchmarks.rivals.results import GroupResult
 
 #: In the order of the table. `scripts/bench` also knows which of them need a swarm.
 GROUPS: dict[str, Callable[[Schedule], list[Comparison]]] = {
+    "fresh-process": fresh_process.compare,
+    "fan-out": fan_out.compare,
     "function": function.compare_empty,
     "swarm-function": swarm_function.compare,
     "waiting": function.compare_waiting,

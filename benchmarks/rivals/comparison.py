@@ -31,6 +31,7 @@ class Turn(NamedTuple):
 
     #: A rate or a duration.
     value: float
+    #: 0 if it doesn't apply.
     p99_ms: float
     #: The servers' CPU time per request, where it is measured.
     cpu_us: float = 0.0
@@ -112,7 +113,8 @@ class Comparison:
 
     def p99_ms(self, contender: Contender) -> float | None:
         """Return the median of the turns' 99th percentiles."""
-        return percentile(self.p99_samples[contender], 50) if self.p99_samples else None
+        samples = self.p99_samples.get(contender)
+        return percentile(samples, 50) if samples and any(samples) else None
 
     def target(self, contender: Contender) -> Target | None:
         if contender != self.subject or self.target_ratio is None:

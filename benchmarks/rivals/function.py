@@ -45,7 +45,13 @@ WITH_SLOTS = Contender(
 PROCESS_ISOLATION = Contender(
     "Funker, isolation process",
     "a fresh process per call",
-    "The same, and each call runs in a fresh, sandboxed process.",
+    "The same, and each call runs in a fresh, sandboxed process, which imports the handler.",
+)
+PRELOAD = Contender(
+    "Funker, isolation process, preload",
+    "a sandboxed fork per call",
+    "Autoscales. Each call runs in a fresh, sandboxed fork of a process that has imported the"
+    " handler. It has a deadline, runs at most once, and gets a history record.",
 )
 CONTAINER_ISOLATION = Contender(
     "Funker, isolation container (default)",
@@ -76,13 +82,13 @@ class Server(NamedTuple):
 
 def compare_empty(schedule: Schedule) -> list[Comparison]:
     """Compare the rates, and the CPU time of all server processes."""
-    with _local() as (rig, gateway, home), _fastapi(home, handlers.empty) as fastapi:
+    with local() as (rig, gateway, home), _fastapi(home, handlers.empty) as fastapi:
         funker = partial(_funker, rig, gateway, handlers.empty)
         with _framework(home) as framework:
             results = schedule.run(
-                {NO_ISOLATION: funker("none"), FASTAPI: partial(_load, rig, fastapi)},
+                {NO_ISOLATION: funker("none"), FASTAPI: partial(load, rig, fastapi)},
                 {
-                    FRAMEWORK: partial(_load, rig, framework),
+                    FRAMEWORK: partial(load, rig, framework),
                     PROCESS_ISOLATION: funker("process"),
                     CONTAINER_ISOLATION: funker("container"),
                 },
@@ -97,13 +103,13 @@ def compare_empty(schedule: Schedule) -> list[Comparison]:
 
 def compare_waiting(schedule: Schedule) -> list[Comparison]:
     work = f"Function that waits {handlers.WAIT_S * 1000:g} ms"
-    with _local() as (rig, gateway, home), _fastapi(home, handlers.waiting) as fastapi:
+    with local() as (rig, gateway, home), _fastapi(home, handlers.waiting) as fastapi:
         funker = partial(_funker, rig, gateway, handlers.waiting, "none")
         results = schedule.run(
             {
                 NO_ISOLATION: funker(),
                 WITH_SLOTS: funker(f"--slots={SLOTS}", "--max=1", name="slots"),
-                FASTAPI: partial(_load, rig, fastapi),
+                FASTAPI: partial(load, rig, fastapi),
             }
         )
     targets = {NO_ISOLATION: MIN_WAITING_RATE_RATIO, WITH_SLOTS: MIN_SLOTS_RATE_RATIO}
@@ -138,33 +144,38 @@ def uvicorn_arguments(port: int) -> list[str]:
 
 
 def _measure(handler: Handler, schedule: Schedule) -> dict[Contender, list[Turn]]:
-    with _local() as (rig, gateway, home), _fastapi(home, handler) as fastapi:
+    with local() as (rig, gateway, home), _fastapi(home, handler) as fastapi:
         funker = _funker(rig, gateway, handler, "none")
-        return schedule.run({NO_ISOLATION: funker, FASTAPI: partial(_load, rig, fastapi)})
+        return schedule.run({NO_ISOLATION: funker, FASTAPI: partial(load, rig, fastapi)})
 
 
 @contextlib.contextmanager
-def _local() -> Iterator[tuple[LocalRig, str, Path]]:
+def local() -> Iterator[tuple[LocalRig, str, Path]]:
     """Yield a controller, the address of its gateway, and a home directory for the rivals."""
     with tempfile.TemporaryDirectory(prefix="funker-bench-") as home, LocalRig() as rig:
         yield rig, rig.start_gateway(), Path(home)
 
 
-def _load(rig: LocalRig, server: Server, seconds: int) -> Turn:
+def load(rig: LocalRig, server: Server, seconds: int) -> Turn:
     before = cpu_seconds(*server.pids)
-    load = rig.run("wrk.py", server.url, CONNECTIONS, seconds, EXPECTED)
+    measured = rig.run("wrk.py", server.url, CONNECTIONS, seconds, EXPECTED)
     time.sleep(server.settle_s)
-    cpu_us = (cpu_seconds(*server.pids) - before) / load["requests"] * 1e6
-    return Turn(load["rate"], load["p99_ms"], cpu_us)
+    cpu_us = (cpu_seconds(*server.pids) - before) / measured["requests"] * 1e6
+    return Turn(measured["rate"], measured["p99_ms"], cpu_us)
 
 
 def _funker(
     rig: LocalRig, gateway: str, handler: Handler, isolation: str, *options: str, name: str = ""
 ) -> Load:
     name = name or f"hello-{isolation}"
-    rig.deploy(name, handler_file(handler), "--public", "--isolation", isolation, *options)
+    code = handler_file(handler)
+    return funker_load(rig, gateway, f"--isolation={isolation}", *options, name=name, code=code)
+
+
+def funker_load(rig: LocalRig, gateway: str, *options: str, name: str, code: str) -> Load:
+    rig.deploy(name, code, "--public", *options)
     server = Server(f"http://{gateway}/function/{name}{QUERY}", [rig.agent_pid], HISTORY_DELAY_S)
-    return partial(_load, rig, server)
+    return partial(load, rig, server)
 
 
 @contextlib.contextmanager

@@ -68,7 +68,8 @@ def pins() -> dict[str, str]:
 def versions() -> dict[str, str]:
     """Return the version of each rival."""
     pinned = pins()
-    names = ("FastAPI", "Uvicorn", "functions-framework", "Celery", "RQ", "DBOS", "temporalio")
+    servers = ("pyuwsgi", "Gunicorn", "FastAPI", "Uvicorn", "functions-framework")
+    names = (*servers, "Celery", "RQ", "DBOS", "temporalio")
     traefik_version = subprocess.check_output([traefik(), "version"], text=True).split()[1]
     return {"Traefik": traefik_version, **{name: pinned[name.lower()] for name in names}}
 

@@ -22,8 +22,9 @@ from benchmarks.rivals.comparison import Comparison, Contender, Schedule, Turn
 from benchmarks.rivals.installed import WORKERS
 from tests import postgres
 
-#: Targets: a ratio to Celery's rate, and a ratio to Temporal's duration.
+#: Targets: ratios to Celery's and RQ's rates, and a ratio to Temporal's duration.
 MIN_RATE_RATIO = 1.0
+MIN_RQ_RATIO = 3.0
 MAX_TEMPORAL_RATIO = 1.0
 #: A guard against regression. DBOS commits once for a step, in the caller's process. Funker makes
 #: two requests, and deferring the second would cost the automatic recovery between steps.
@@ -58,7 +59,7 @@ NO_ISOLATION = Contender(
     " after it runs. A job whose replica dies is listed as lost, and no step runs twice unnoticed.",
 )
 PROCESS_ISOLATION = Contender(
-    "Funker, isolation process",
+    "Funker, isolation process, preload",
     "a fresh process per job",
     "The same, and each job runs in a fresh, sandboxed process.",
 )
@@ -121,13 +122,14 @@ def compare_jobs(schedule: Schedule) -> list[Comparison]:
         clients[RQ] = stack.enter_context(_rq())
         loads = {name: partial(client.measure, "jobs") for name, client in clients.items()}
         results = _shortened(schedule).run(
-            {name: loads[name] for name in (NO_ISOLATION, CELERY)},
-            {name: loads[name] for name in (DBOS, RQ, PROCESS_ISOLATION, CONTAINER_ISOLATION)},
+            {name: loads[name] for name in (NO_ISOLATION, CELERY, PROCESS_ISOLATION, RQ)},
+            {name: loads[name] for name in (DBOS, CONTAINER_ISOLATION)},
         )
+    forking = {name: results.pop(name) for name in (PROCESS_ISOLATION, RQ)}
+    compared = partial(Comparison.of_turns, "Background jobs", "jobs/s")
     return [
-        Comparison.of_turns(
-            "Background jobs", "jobs/s", results, reference=CELERY, target_ratio=MIN_RATE_RATIO
-        )
+        compared(forking, reference=RQ, target_ratio=MIN_RQ_RATIO),
+        compared(results, reference=CELERY, target_ratio=MIN_RATE_RATIO),
     ]
 
 
@@ -170,7 +172,8 @@ def _funker(handler: str) -> Iterator[dict[Contender, Client]]:
         clients = {}
         for contender, isolation in ISOLATIONS.items():
             name = f"work-{isolation}"
-            rig.deploy(name, handler, "--isolation", isolation)
+            preload = ["--preload"] if isolation == "process" else []
+            rig.deploy(name, handler, "--isolation", isolation, *preload)
             env = {**rig.user_environment, "FUNCTION": name}
             clients[contender] = stack.enter_context(_client(Path(sys.executable), "funker", env))
         yield clients

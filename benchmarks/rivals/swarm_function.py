@@ -18,6 +18,8 @@ from tests.releases import ROOT
 
 #: Target, as a ratio to Traefik with FastAPI.
 MIN_RATE_RATIO = 0.8
+#: Target for `process`, as a ratio to `container`.
+MIN_PROCESS_RATIO = 36
 PORT = 3000
 #: The directory of FastAPI and its app in their container.
 RIVAL = f"{APP}/rival"
@@ -30,15 +32,27 @@ def compare(schedule: Schedule, *, compiled: bool = True) -> list[Comparison]:
         urls = {
             function.NO_ISOLATION: _funker(rig, "none"),
             function.FASTAPI: _fastapi(rig),
+            function.PROCESS_ISOLATION: _funker(rig, "process"),
             function.CONTAINER_ISOLATION: _funker(rig, "container"),
         }
         client = containers.Client(rig)
         loads = {
             name: client.load(url + QUERY, CONNECTIONS, EXPECTED) for name, url in urls.items()
         }
-        context = {function.CONTAINER_ISOLATION: loads.pop(function.CONTAINER_ISOLATION)}
+        isolated = (function.PROCESS_ISOLATION, function.CONTAINER_ISOLATION)
+        context = {name: loads.pop(name) for name in isolated}
         results = schedule.run(loads, context)
-    return [function.rates("Empty function on a swarm", results, MIN_RATE_RATIO)]
+    work = "Empty function on a swarm"
+    return [
+        Comparison.of_turns(
+            work,
+            "requests/s",
+            {name: results.pop(name) for name in isolated},
+            reference=function.CONTAINER_ISOLATION,
+            target_ratio=MIN_PROCESS_RATIO,
+        ),
+        function.rates(work, results, MIN_RATE_RATIO),
+    ]
 
 
 def _funker(rig: Rig, isolation: str) -> str:
