@@ -11,6 +11,9 @@ services:
   jobs:
     environment:
       FUNKER_STORE_FILE: /run/secrets/funker-store
+      # This file exists, so the service creates no tables in a database that was emptied. `funker up`
+      # or the reconciler creates them, once for each URL.
+      FUNKER_STORE_MARKER: /run/secrets/funker-store
     secrets: [funker-store]
     deploy:
       replicas: ${FUNKER_JOBS_REPLICAS:-1}

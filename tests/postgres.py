@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import os
 import pwd
+import re
 import shutil
 import socket
 import subprocess
+import tarfile
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -96,6 +98,21 @@ class Postgres:
             check=True, cwd="/", env={"LANG": "C.UTF-8"}, user=self._user, timeout=SHORT_TIMEOUT_S,
             stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL,
         )  # fmt: skip
+
+
+def write_image(programs: Path, file: Path) -> None:
+    """Write a file system with this machine's PostgreSQL, for `docker import`."""
+    binaries = [programs / "postgres", programs / "initdb", Path("/bin/sh")]
+    libraries = re.findall(r"(/\S+) \(0x", subprocess.check_output(["ldd", *binaries], text=True))
+    modules = (programs.parent / "lib").glob("*.so")
+    data = [f"/usr/share/postgresql/{programs.parent.name}", "/usr/share/zoneinfo", "/etc/passwd"]
+    with tarfile.open(file, "w", dereference=True) as tar:
+        for path in {*binaries, *libraries, *modules, *data}:
+            tar.add(path)
+        directory = tarfile.TarInfo("data")
+        directory.type, directory.uid = tarfile.DIRTYPE, pwd.getpwnam("postgres").pw_uid
+        directory.mode = 0o700
+        tar.addfile(directory)
 
 
 @contextmanager

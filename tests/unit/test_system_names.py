@@ -12,7 +12,7 @@ from tests.system_names import IN_SOME_BUILDS, ON_LINUX, PORTABLE, names
 ROOT = Path(__file__).parents[2]
 #: The code that runs only in a controller or a replica.
 NEEDS_LINUX = (
-    "funker/backends/swarm/backup/copy_program.py",
+    "funker/backends/swarm/copier/program.py",
     "funker/backup/volumes/packing.py",
     "funker/backup/volumes/unpacking.py",
     "funker/backends/local/",

@@ -11,6 +11,7 @@ rollout             rolling updates of functions: preflight, update, readiness, 
 control_plane       runs the router, gateway, reconciler and job service as a stack
 volumes             the homes of local volumes
 volume_commands     `funker volume`
+copier              copies volumes, for moves, backups and restores
 leftovers           cleans up after an unfinished change
 runtime_upgrade     `funker rebuild` for a function without its source
 image_renewal       gives an image the current runtime, also for rollbacks and restores

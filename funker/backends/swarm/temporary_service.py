@@ -88,27 +88,32 @@ def is_abandoned(engine: Engine, service: Service) -> bool:
     )
 
 
+def create(
+    engine: Engine, spec: ServiceSpec, *, operation: str = "", wait: bool = False
+) -> Service:
+    """Create a service, after removing any that an earlier command has left under its name.
+
+    If a user's service has the name, `available_name` picks another. With `wait`, the removal
+    blocks until the containers have stopped. Raises `Overtaken` if `operation`'s record is lost.
+    """
+    spec = spec | {"Name": available_name(engine, spec)}
+    _remove(engine, spec["Name"], wait=wait)
+    return Services(engine).create_for(operation, spec)
+
+
 @contextlib.contextmanager
 def running(engine: Engine, spec: ServiceSpec, *, wait: bool = False) -> Iterator[Service]:
-    """Create a service, and remove it when the block exits, even after an error.
-
-    First removes any service that a killed command has left under this name. If a user's service
-    has the name, `available_name` picks another. With `wait`, each removal blocks until the
-    containers have stopped.
-    """
-    services = Services(engine)
-    name = available_name(engine, spec)
-
-    def remove() -> None:
-        if service := services.named(name):
-            services.remove(service, wait=wait, quietly=True)
-
-    remove()
-    services.create({**spec, "Name": name})
+    """Like `create`, and remove the service when the block exits, even after an error."""
+    service = create(engine, spec, wait=wait)
     try:
-        yield services.existing(name)
+        yield service
     finally:
-        remove()
+        _remove(engine, service["Spec"]["Name"], wait=wait)
+
+
+def _remove(engine: Engine, name: str, *, wait: bool) -> None:
+    if service := Services(engine).named(name):
+        Services(engine).remove(service, wait=wait, quietly=True)
 
 
 def remove_ended_commands(engine: Engine) -> None:
@@ -242,6 +247,7 @@ def output_of_nodes(
     *,
     labels: Mapping[str, str],
     timeout_s: float = PROGRESS_TIMEOUT_S,
+    network: str = "",
 ) -> dict[str, NodeOutput]:
     """Like `run_on_nodes`, but returns all that each node has reported within the timeout."""
     constraint = f"node.id=={nodes[0]['ID']}" if len(nodes) == 1 else "node.platform.os==linux"
@@ -254,6 +260,8 @@ def output_of_nodes(
         # The output must be readable, whatever the engine's default log driver is.
         LogDriver=LOG_DRIVER,
     )
+    if network:
+        spec["TaskTemplate"]["Networks"] = [{"Target": network}]
 
     def have_ended(tasks: Sequence[Task]) -> bool:
         ended = {task.get("NodeID") for task in tasks if state_of(task) in TERMINAL_STATES}

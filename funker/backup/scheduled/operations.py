@@ -1,4 +1,4 @@
-"""Tests a destination, makes a backup there, and opens the newest one.
+"""Tests a destination, makes a backup there, and lists those that it has.
 
 Archives are removed only after a new one is complete, and only those of the same controller. The
 last one that has a volume stays for as long as newer backups fail to save that volume.
@@ -6,11 +6,10 @@ last one that has a volume stays for as long as newer backups fail to save that 
 
 from __future__ import annotations
 
-import contextlib
 import hashlib
 import secrets
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import IO, Protocol
@@ -103,7 +102,9 @@ def back_up(
         with destination.writing(str(name)) as file:
             info = write(file)
         size, sha256, summary = info.size, info.sha256, info.summary
-        last_saved = {each: at for each, at in request.last_saved.items() if each in summary.failed}
+        # A volume without an entry may be in the previous archive, as after an upgrade.
+        previous = max((old.created for old in existing if old.owner == name.owner), default=0)
+        last_saved = {each: request.last_saved.get(each, previous) for each in summary.failed}
         last_saved |= {volume.name: name.created for volume in summary.volumes}
     removed = []
     retention_error = ""
@@ -135,9 +136,8 @@ def _measure(destination: Destination, name: ArchiveName) -> tuple[int, str]:
         return file.tell(), digest.hexdigest()
 
 
-@contextlib.contextmanager
-def open_stored(source: str, variables: Mapping[str, str]) -> Iterator[tuple[str, IO[bytes]]]:
-    """Yield the location and content of the newest archive in a directory or a bucket.
+def stored(source: str, variables: Mapping[str, str]) -> tuple[Destination, list[str]]:
+    """Return a directory or a bucket, and the names of its archives, newest first.
 
     A URL that ends in `.age` names one archive. Raises `BackupError`.
     """
@@ -150,13 +150,12 @@ def open_stored(source: str, variables: Mapping[str, str]) -> Iterator[tuple[str
         destination = open_destination(url, {}, Login.parse(variables.get(settings.LOGIN, "")))
     else:
         destination = Directory(Path(source))
-    name = name or _newest(destination)
-    with destination.reading(name) as file:
-        yield f"{destination}/{name}", file
+    return destination, [name] if name else _newest_first(destination)
 
 
-def _newest(destination: Destination) -> str:
-    newest = {name.owner: name for name in names.archives(destination.file_names())}
+def _newest_first(destination: Destination) -> list[str]:
+    archives = names.archives(destination.file_names())
+    newest = {name.owner: name for name in archives}
     if not newest:
         raise BadDestination(
             f"{destination} has no scheduled backup",
@@ -175,4 +174,4 @@ def _newest(destination: Destination) -> str:
             f"{destination}/{name} is dated in the future, so it may not be the newest backup",
             hint="Add an archive's name to the path.",
         )
-    return str(name)
+    return [*map(str, reversed(archives))]

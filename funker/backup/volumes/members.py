@@ -4,19 +4,26 @@ from __future__ import annotations
 
 import contextlib
 import itertools
+import tarfile
 import time
 from collections.abc import Collection, Generator, Iterator, Sequence
+from typing import IO
 
 from funker.backup.archive_format import SavedVolume, Summary
 from funker.backup.errors import BackupError
 from funker.backup.reader import Archive, Member
-from funker.backup.streams import file_of
+from funker.backup.streams import CHUNK_BYTES, chunks_of, file_of
+from funker.backup.volumes import packing
 from funker.backup.writer import ArchiveWriter
 from funker.progress_log import report_progress
 from funker.protocol.errors import FunkerError
 
 #: The directory with the streams, each of which is split into parts.
 DIRECTORY = "data"
+#: The directory with plain files for each component of a swarm's controller that has a volume.
+COMPONENTS = "volumes"
+#: The user and group that own a component's files, as in the stack files. The default is root.
+OWNERS = {"jobs": 10001}
 
 
 class VolumeWriter:
@@ -39,12 +46,54 @@ class VolumeWriter:
         else:
             self._saved.append(SavedVolume(name=name, member=member, size=size, node=node))
 
+    def add_files(
+        self,
+        name: str,
+        component: str,
+        files: Generator[tuple[tarfile.TarInfo, IO[bytes]]],
+        *,
+        node: str,
+    ) -> None:
+        """Like `add`, for the volume of a component."""
+        report_progress(f"saving {name}")
+        member, size = f"{COMPONENTS}/{component}", 0
+        with contextlib.closing(files):
+            try:
+                for header, content in files:
+                    size += header.size
+                    self._archive.expect(header.size)
+                    padded = file_of(self._padded(name, content))
+                    self._archive.add(f"{member}/{header.name}", header, padded)
+                    if name in self._failed:
+                        return
+            except FunkerError as error:
+                self.fail(name, error.message)
+            else:
+                self._saved.append(SavedVolume(name=name, member=member, size=size, node=node))
+
+    def _padded(self, name: str, content: IO[bytes]) -> Iterator[bytes]:
+        """Continue a file that breaks off with zeros, because its size is in the archive."""
+        try:
+            yield from chunks_of(content)
+        except FunkerError as error:
+            self.fail(name, error.message)
+            yield from itertools.repeat(bytes(CHUNK_BYTES))
+
     def fail(self, name: str, reason: str) -> None:
         self._failed[name] = reason
 
+    def has(self, name: str) -> bool:
+        return any(volume.name == name for volume in self._saved)
+
     def summary(self, contents: dict[str, int], omitted: list[str]) -> Summary:
-        contents = contents | ({"volumes": len(self._saved)} if self._saved else {})
+        count = sum(not component_in(volume.member) for volume in self._saved)
+        contents = contents | ({"volumes": count} if count else {})
         return Summary(contents=contents, omitted=omitted, volumes=self._saved, failed=self._failed)
+
+
+def component_in(member: str) -> str:
+    """Return the component to whose volume a member belongs. Empty for any other member."""
+    return member.split("/")[1] if member.startswith(f"{COMPONENTS}/") else ""
 
 
 def is_volume(member: Member) -> bool:
@@ -71,12 +120,26 @@ def streams(
     if not wanted:
         return
     with archive.members() as members:
-        for name, parts in itertools.groupby(members, lambda each: each.name.rpartition(".")[0]):
+        for name, parts in itertools.groupby(members, _volume_of):
             if name in wanted:
-                yield wanted.pop(name), (chunk for part in parts for chunk in part.chunks)
+                yield wanted.pop(name), _stream(name, parts)
             if not wanted:
                 return
     raise BackupError(f"the archive lacks the files of {next(iter(wanted.values())).name}")
+
+
+def _volume_of(member: Member) -> str:
+    component = component_in(member.name)
+    return f"{COMPONENTS}/{component}" if component else member.name.rpartition(".")[0]
+
+
+def _stream(volume: str, parts: Iterator[Member]) -> Iterator[bytes]:
+    if not (component := component_in(volume)):
+        return (chunk for part in parts for chunk in part.chunks)
+    files = (
+        (file.name.removeprefix(f"{volume}/"), file.header.size, file.chunks) for file in parts
+    )
+    return packing.stream_of(files, owner=OWNERS.get(component, 0))
 
 
 def name_for_present_copy(name: str) -> str:

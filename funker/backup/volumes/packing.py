@@ -19,7 +19,6 @@ import shutil
 import sqlite3
 import stat
 import tempfile
-import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager
@@ -53,7 +52,8 @@ CREATE TABLE blocks (file INTEGER, number INTEGER, digest BLOB, PRIMARY KEY (fil
     WITHOUT ROWID;
 """
 
-#: Pauses a directory's writers during a block. It is left from another thread if time runs out.
+#: Pauses a directory's writers during a block. Another process must resume them after
+#: `MAX_PAUSE_S`, because this one may be slow, or get killed.
 Pause = Callable[[], AbstractContextManager[object]]
 
 
@@ -75,19 +75,13 @@ def snapshot(root: str, output: IO[bytes], pause: Pause = contextlib.nullcontext
 
 def _scan_paused(packer: "_Packer", spool: "_Spool", pause: Pause) -> None:
     for _ in range(_PAUSE_ATTEMPTS):  # a writer may have started after the others were paused
-        with contextlib.ExitStack() as paused:
+        with pause():
             spool.is_holding = True
-            paused.callback(setattr, spool, "is_holding", False)
-            timer = threading.Timer(MAX_PAUSE_S, paused.close)
-            paused.enter_context(pause())
-            timer.start()
-            try:
-                time.sleep(2 * _TICK_S)
-                is_stable = packer.scan(unchanged_since=time.time() - _TICK_S)
-            finally:
-                timer.cancel()
-                timer.join()
-            has_expired = not spool.is_holding
+            expires_at = time.monotonic() + MAX_PAUSE_S
+            time.sleep(2 * _TICK_S)
+            is_stable = packer.scan(unchanged_since=time.time() - _TICK_S)
+            has_expired = time.monotonic() >= expires_at
+        spool.is_holding = False
         spool.write(b"")
         if is_stable:
             return
@@ -100,16 +94,25 @@ def operation(*fields: object) -> bytes:
     return json.dumps(fields).encode() + b"\n"
 
 
-def single_file(name: str, size: int, chunks: Iterable[bytes], *, owner: int) -> Iterator[bytes]:
-    """Yield the stream of a private directory with one file."""
+def stream_of(files: Iterable[tuple[str, int, Iterable[bytes]]], *, owner: int) -> Iterator[bytes]:
+    """Yield the stream of private files, given by path, size and content in a walk's order."""
     metadata = {"uid": owner, "gid": owner, "mtime_ns": time.time_ns(), "attributes": {}}
-    yield operation("begin") + operation("file", name, size, True)
-    offset = 0
-    for chunk in chunks:
-        yield operation("data", offset, len(chunk)) + chunk
-        offset += len(chunk)
-    yield operation("close", metadata | {"mode": stat.S_IFREG | 0o600})
-    yield operation("leave", metadata | {"mode": stat.S_IFDIR | 0o700}) + operation("end")
+    leave = operation("leave", metadata | {"mode": stat.S_IFDIR | 0o700})
+    entered: list[str] = []
+    yield operation("begin")
+    for path, size, chunks in files:
+        *parents, name = path.split("/")
+        while entered != parents[: len(entered)]:
+            entered.pop()
+            yield leave
+        yield from (operation("enter", parent, True) for parent in parents[len(entered) :])
+        entered, offset = parents, 0
+        yield operation("file", name, size, True)
+        for chunk in chunks:
+            yield operation("data", offset, len(chunk)) + chunk
+            offset += len(chunk)
+        yield operation("close", metadata | {"mode": stat.S_IFREG | 0o600})
+    yield leave * (len(entered) + 1) + operation("end")
 
 
 def attributes_of(path: str) -> dict[str, bytes]:

@@ -6,9 +6,10 @@ import contextlib
 import functools
 import os
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import AbstractContextManager
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import IO, TYPE_CHECKING, Annotated
 
 import typer
 
@@ -25,7 +26,7 @@ from funker.protocol.errors import FunkerError
 if TYPE_CHECKING:
     from funker.backends.interfaces.backups import BackupManager
     from funker.backends.interfaces.controller import ControllerManager
-    from funker.backup.archive_format import ArchiveInfo
+    from funker.backup.archive_format import ArchiveInfo, Summary
     from funker.backup.reader import Archive
 
 #: The archive name that stands for stdout.
@@ -243,20 +244,30 @@ def _restore_data(
     yes: bool,
 ) -> list[str]:
     """Restore volumes or the jobs into a running installation. Return a line for each change."""
+    from funker.backup.errors import BackupError
     from funker.backup.volumes import members
 
     session.needs_same_release = True
-    with _opened(source, key) as (_, opened):
+
+    def lacks_jobs(summary: Summary) -> bool:
+        return jobs and "jobs" not in summary.contents
+
+    def is_usable(summary: Summary) -> bool:
+        return summary.failed.keys().isdisjoint(volumes) and not lacks_jobs(summary)
+
+    with _opened(source, key, is_usable) as (_, opened):
         _require_backend(opened.info.manifest.backend, session.backend_name())
         members.named(opened, volumes)
+        if lacks_jobs(opened.info.summary):
+            raise BackupError("the archive lacks the jobs", hint="Name an earlier archive.")
         names = ", ".join([*volumes, *(["the jobs"] if jobs else [])])
         output.confirm(f"Set {names} back to {_time(opened.info)}", yes=yes)
         backend = session.backend()
         with _reading(opened):
-            lines = backend.restore_volumes(opened, volumes, node=node) if volumes else []
-            if jobs:
-                lines += [*backend.restore_jobs(opened, node=node), _PAUSE_NOTICE]
-    return lines
+            # The jobs come first, so that none runs on the restored volumes before the pause.
+            lines = backend.restore_jobs(opened, node=node) if jobs else []
+            lines += backend.restore_volumes(opened, volumes, node=node) if volumes else []
+    return [*lines, _PAUSE_NOTICE] if jobs else lines
 
 
 def _create_key(backend: BackupManager, path: Path) -> str:
@@ -295,25 +306,36 @@ def _write(
 
 
 @contextlib.contextmanager
-def _opened(source: str, key: Path) -> Iterator[tuple[str, Archive]]:
-    """Yield the location of an archive, and the checked archive. Raises `BackupError`."""
+def _opened(
+    source: str, key: Path, is_usable: Callable[[Summary], bool] = lambda _: True
+) -> Iterator[tuple[str, Archive]]:
+    """Yield the location of an archive, and the checked archive. Raises `BackupError`.
+
+    Of scheduled backups, it is the newest one that is usable, or else the oldest.
+    """
     from funker.backup.archive_file import open_file
     from funker.backup.encryption import read_key_file
     from funker.backup.reader import Archive
-    from funker.backup.scheduled.operations import open_stored
+    from funker.backup.scheduled.operations import stored
     from funker.backup.scheduled.settings import is_url
 
     identities = read_key_file(key)
-    with contextlib.ExitStack() as stack:
-        # `Path.is_dir` would raise for a name that is too long.
-        if is_url(source) or os.path.isdir(source):  # noqa: PTH112
-            location, file = stack.enter_context(open_stored(source, os.environ))
-        else:
-            location, file = source, stack.enter_context(open_file(Path(source)))
-        with progress_bar() as on_progress:
-            report_progress(f"checking {location}")
-            archive = Archive(file, identities, on_progress=on_progress)
-        yield location, archive
+    files: dict[str, Callable[[], AbstractContextManager[IO[bytes]]]] = {
+        source: functools.partial(open_file, Path(source))
+    }
+    # `Path.is_dir` would raise for a name that is too long.
+    if is_url(source) or os.path.isdir(source):  # noqa: PTH112
+        place, names = stored(source, os.environ)
+        files = {f"{place}/{name}": functools.partial(place.reading, name) for name in names}
+    for location, open_archive in files.items():
+        with open_archive() as file:
+            with progress_bar() as on_progress:
+                report_progress(f"checking {location}")
+                archive = Archive(file, identities, on_progress=on_progress)
+            if is_usable(archive.info.summary) or location == [*files][-1]:
+                yield location, archive
+                return
+        output.warn(f"{location} is skipped: it lacks {', '.join(archive.info.summary.failed)}")
 
 
 @contextlib.contextmanager

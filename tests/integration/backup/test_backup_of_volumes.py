@@ -10,7 +10,9 @@ from functools import partial
 
 import pytest
 
+from funker.backends.local.process import descendants_of
 from funker.backends.operations.store import process_state
+from funker.backup.scheduled.names import ArchiveName
 from tests.command_line import FUNKER
 from tests.integration.local.conftest import TemporaryMachine, machine
 from tests.waiting import until
@@ -108,12 +110,40 @@ def test_a_volume_that_cannot_be_saved_costs_no_other_and_is_named(shop, tmp_pat
     assert "is an incomplete local backup" in done.stdout
 
 
-def test_a_backup_that_is_killed_during_the_pause_leaves_nothing_paused(shop, tmp_path):
+@pytest.mark.parametrize(
+    ("victim", "signum"),
+    [("command", signal.SIGKILL), ("copier", signal.SIGKILL), ("copier", signal.SIGSTOP)],
+)
+def test_a_backup_that_is_killed_during_the_pause_leaves_nothing_paused(
+    shop, tmp_path, victim, signum
+):
     shop.funker.ok("call", "notes", "busy=true")
     pid = next(shop.state.run.glob("notes.*.lock")).read_text().split(",")[0].split()[1]
     command = [FUNKER, "backup", tmp_path / "a.age"]
     with subprocess.Popen(command, env=shop.environ, start_new_session=True) as backup:
+        copier = until(lambda: descendants_of(backup.pid), "the copier")[0]
         while process_state(pid) != "T":
             assert backup.poll() is None, "no pause"
-        os.killpg(backup.pid, signal.SIGKILL)
-    assert notes(shop, "text=after") == ["after"]
+        os.killpg(backup.pid if victim == "command" else copier, signum)
+        try:
+            assert notes(shop, "text=after") == ["after"]
+        finally:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(copier, signal.SIGCONT)
+
+
+def test_a_restore_takes_the_newest_scheduled_archive_that_has_what_it_needs(shop, tmp_path):
+    (directory := tmp_path / "archives").mkdir()
+    notes(shop, "text=before")
+    job = shop.funker.ok("submit", "notes", "--delay", "1h").stdout
+    shop.funker.ok("backup", directory / str(ArchiveName(1, "aaaaaaaa")))
+    shop.down()
+    shutil.rmtree(shop.state.volumes / "data")
+    shop.state.jobs.write_bytes(b"")
+    local = ("--backend", "local")
+    done = shop.funker(*local, "backup", directory / str(ArchiveName(2, "aaaaaaaa")))
+    assert "incomplete: it lacks jobs.db, data" in done.stderr
+    words = ("restore", directory, "--key", tmp_path / "key", "-y", "--jobs", "--volume=data")
+    assert "is skipped" in shop.funker.ok(*local, *words).stderr
+    assert notes(shop) == ["before"]
+    assert shop.funker.ok("jobs", "ls", "-o", "name").stdout == job

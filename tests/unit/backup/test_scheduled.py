@@ -176,7 +176,7 @@ def test_an_archive_from_the_future_is_not_taken_for_the_newest(tmp_path: Path) 
     for created in (time.time() - DAY, time.time() + DAY):
         (tmp_path / str(ArchiveName(int(created), "aaaaaaaa"))).touch()
     with pytest.raises(BadDestination, match="dated in the future"):
-        operations.open_stored(str(tmp_path), {}).__enter__()
+        operations.stored(str(tmp_path), {})
 
 
 @pytest.mark.parametrize("state", [b"{", b'{"format": 2}', b'{"owner": "*"}'])
@@ -191,15 +191,16 @@ def test_without_its_state_a_controller_removes_no_earlier_archive(
     assert len(controller.archive_hours()) == 6
 
 
+@pytest.mark.parametrize("is_listed", [True, False], ids=["listed", "as up to release 0.4.0"])
 def test_the_last_archive_with_a_volume_stays_while_later_ones_lack_it(
-    controller: Controller,
+    controller: Controller, is_listed: bool
 ) -> None:
     def has(summary: Summary) -> None:
         write = Controller._write
         controller._write = lambda output: write(controller, output)._replace(summary=summary)
 
     whole = Summary(contents={}, volumes=[SavedVolume(name="data", member="data/0", size=1)])
-    has(whole)
+    has(whole if is_listed else Summary(contents={}))
     controller.run(DAY)
     has(Summary(contents={}, failed={"data": "its node is down"}, omitted=["a path"]))
     controller.restart()
@@ -231,7 +232,7 @@ def test_retention_removes_only_the_own_archives_and_unfinished_files(tmp_path: 
     assert backup.removed == [str(old)]
     assert {path.name for path in tmp_path.iterdir()} == {*unrelated, Path(backup.location).name}
     with pytest.raises(BadDestination, match="several controllers"):
-        operations.open_stored(str(tmp_path), {}).__enter__()
+        operations.stored(str(tmp_path), {})
 
 
 @pytest.mark.parametrize(

@@ -4,15 +4,20 @@ import contextlib
 import io
 import os
 import random
-import threading
+import tarfile
 import time
 
 import pytest
 
-from funker.backends.swarm.backup.copy_program import digest
-from funker.backup.volumes import packing, unpacking
+from funker.backends.swarm.copier.program import digest
+from funker.backup.encryption import create_key_file, read_key_file
+from funker.backup.errors import BackupError
+from funker.backup.reader import Archive
+from funker.backup.streams import file_of
+from funker.backup.volumes import members, packing, unpacking
 from funker.backup.volumes.packing import BLOCK_BYTES, Unstable, operation, snapshot
 from funker.backup.volumes.unpacking import BadStream, install, unpack
+from funker.backup.writer import write_archive
 
 METADATA = {"mode": 0o40755, "uid": 0, "gid": 0, "mtime_ns": 0, "attributes": {}}
 
@@ -178,21 +183,21 @@ def test_a_writer_that_is_not_paused_makes_the_snapshot_fail(original, monkeypat
         stream_of(original)
 
 
-def test_the_pause_ends_at_its_limit_although_the_pass_goes_on(original, monkeypatch):
+def test_a_pass_that_outlasts_the_pause_is_not_repeated(original, monkeypatch):
     monkeypatch.setattr(packing, "MAX_PAUSE_S", 0.05)
-    resumed_by = []
+    pauses = []
 
     @contextlib.contextmanager
     def pause():
+        pauses.append(time.monotonic())
         yield
-        resumed_by.append(threading.current_thread())
 
     with (
         written_all_the_time(original, monkeypatch, delay_s=0.5),
         pytest.raises(Unstable, match="would have to pause for more"),
     ):
         stream_of(original, pause)
-    assert [type(thread) for thread in resumed_by] == [threading.Timer]
+    assert len(pauses) == 1
 
 
 def link_to(target):
@@ -240,7 +245,34 @@ def test_a_restore_keeps_the_present_files_and_changes_nothing_if_it_fails(
     assert (tmp_path / "second/file").read_text() == "present"
 
 
-def test_a_single_file_is_a_stream_too(copy):
-    chunks = packing.single_file("jobs.db", 4, [b"ab", b"cd"], owner=os.getuid())
-    unpack(io.BytesIO(b"".join(chunks)), copy)
-    assert (copy / "jobs.db").read_bytes() == b"abcd"
+def test_plain_files_are_a_stream_too(copy):
+    paths = ["a", "b/c/d", "b/c/e", "b/f", "g/h", "i"]
+    files = [(path, 1 + len(path), [b"-", path.encode()]) for path in paths]
+    unpack(io.BytesIO(b"".join(packing.stream_of(files, owner=os.getuid()))), copy)
+    assert [(copy / path).read_text() for path in paths] == [f"-{path}" for path in paths]
+
+
+def test_a_component_whose_file_breaks_off_costs_no_other_volume(tmp_path, copy):
+    def files(*, fails):
+        def content():
+            yield b"half"
+            if fails:
+                raise BackupError("its node has stopped sending")
+            yield b"done"
+
+        header = tarfile.TarInfo("sub/file")
+        header.size = 8
+        yield header, file_of(content())
+
+    def export(archive):
+        writer = members.VolumeWriter(archive)
+        writer.add_files("funker_jobs", "jobs", files(fails=True), node="a")
+        writer.add_files("funker_caddy", "caddy", files(fails=False), node="b")
+        return writer.summary({}, [])
+
+    write_archive(file := io.BytesIO(), create_key_file(tmp_path / "key"), "swarm", export)
+    archive = Archive(file, read_key_file(tmp_path / "key"))
+    assert archive.info.summary.failed == {"funker_jobs": "its node has stopped sending"}
+    for _, stream in members.streams(archive, members.named(archive, ["funker_caddy"])):
+        unpack(file_of(stream), copy)
+    assert (copy / "sub/file").read_text() == "halfdone"

@@ -8,13 +8,13 @@ from pathlib import Path
 import pytest
 import zmq
 
-from funker.backends.swarm.backup import helper
+from funker.backends.swarm.copier import channel
 from funker.protocol.connection import DEAD_PEER_TIMEOUT_S, new_context
 
 ROOT = Path(__file__).parents[3]
 CONNECTION = "funker/protocol/connection.py"
 #: Runs in images of any release, so it can't import `new_context`.
-BACKUP_HELPER = "funker/backends/swarm/backup/helper.py"
+COPIER = "funker/backends/swarm/copier/channel.py"
 EXEC_AGENT = "funker/backends/swarm/exec_command/agent.py"
 
 
@@ -31,9 +31,9 @@ def files_with(pattern):
 @pytest.mark.parametrize(
     ("pattern", "files"),
     [
-        (r"zmq\.Context[(.]", [BACKUP_HELPER, EXEC_AGENT, CONNECTION]),
+        (r"zmq\.Context[(.]", [COPIER, EXEC_AGENT, CONNECTION]),
         (r"from zmq import .*Context|zmq\.asyncio|import zmq as", []),
-        (r"(?i)\.(rcvhwm|hwm|set_hwm)\b", [BACKUP_HELPER, EXEC_AGENT, CONNECTION]),
+        (r"(?i)\.(rcvhwm|hwm|set_hwm)\b", [COPIER, EXEC_AGENT, CONNECTION]),
         (r"zmq\.HEARTBEAT_|\.heartbeat_(ivl|ttl|timeout)\b", []),
         (r"zmq\.ROUTER_HANDOVER|\.router_handover", ["funker/router/sockets.py"]),
     ],
@@ -43,7 +43,7 @@ def test_only_the_shared_places_create_contexts_and_set_these_options(pattern, f
     assert files_with(pattern) == files
 
 
-@pytest.mark.parametrize("create_context", [new_context, helper._new_context])
+@pytest.mark.parametrize("create_context", [new_context, channel._new_context])
 @pytest.mark.parametrize("kind", ["ROUTER", "DEALER", "REQ", "REP", "PAIR"])
 def test_a_socket_has_no_receive_limit_and_no_heartbeats(create_context, kind):
     with create_context() as context, context.socket(zmq.SocketType[kind]) as sock:

@@ -19,9 +19,9 @@ from funker.backends.local.control_plane import saved_settings
 from funker.backends.local.state import StateDirectory
 from funker.backends.local.store import FileStore
 from funker.backup.archive_format import Summary
-from funker.backup.errors import BackupError
 from funker.backup.job_snapshot import count_jobs, has_store, job_snapshot
 from funker.backup.restore_state import require_complete
+from funker.backup.volumes.members import VolumeWriter
 from funker.backup.writer import ArchiveWriter
 from funker.progress_log import report_progress
 
@@ -47,19 +47,20 @@ def export(state: StateDirectory, archive: ArchiveWriter) -> Summary:
             if top.exists()
             for path in _walk(top)
         ]
-        has_jobs = _has_jobs(state)
         archive.expect(sum(path.lstat().st_size for path in code))
-        archive.expect(state.jobs.stat().st_size if has_jobs else 0)
         for header, content in small_files:
             archive.add(header.name, header, io.BytesIO(content))
-        if has_jobs:
+        saved = VolumeWriter(archive)
+        try:
             contents["jobs"] = _add_jobs(state, archive)
+        except sqlite3.Error as error:
+            saved.fail(state.jobs.name, str(error))
         report_progress("saving the functions' files")
         for path in code:
             header = _header(state, path, path.lstat())
             with path.open("rb") if header.isreg() else contextlib.nullcontext() as file:
                 archive.add(header.name, header, file)
-        saved, omitted = volumes.save(state, archive)
+        omitted = volumes.save(state, archive, saved)
     return saved.summary(contents, [*omitted, *_omitted_jobs(state)])
 
 
@@ -102,17 +103,6 @@ def _header(state: StateDirectory, path: Path, status: os.stat_result) -> tarfil
     return header
 
 
-def _has_jobs(state: StateDirectory) -> bool:
-    """Raises `BackupError` for a lost store, because rotation would replace the good archives."""
-    is_expected = state.store_marker.exists() and not _store_settings(state)
-    if (is_present := has_store(state.jobs)) or not is_expected:
-        return is_present
-    raise BackupError(
-        f"the job store {state.jobs} is missing or empty",
-        hint="Restore it, or start without its jobs: `funker up --new-jobs`.",
-    )
-
-
 def _store_settings(state: StateDirectory) -> list[str]:
     """Return the variables that name another job store than the one in the state directory."""
     settings = saved_settings.read(state).settings
@@ -120,18 +110,16 @@ def _store_settings(state: StateDirectory) -> list[str]:
 
 
 def _add_jobs(state: StateDirectory, archive: ArchiveWriter) -> int:
-    """Add the job store, and return the number of jobs."""
+    """Add the job store, and return the number of jobs. Raises `sqlite3.Error`."""
+    if not has_store(state.jobs):
+        if state.store_marker.exists() and not _store_settings(state):
+            raise sqlite3.Error(f"the job store {state.jobs} is missing or empty")
+        return 0
     report_progress("saving the jobs")
-    try:
-        count = count_jobs(state.jobs)
-        with job_snapshot(state.jobs) as copy:
-            size = os.fstat(copy.fileno()).st_size
-            archive.add_file(f"{files.PREFIX}/{state.jobs.name}", copy, size)
-    except sqlite3.Error as error:
-        raise BackupError(
-            f"can't copy {state.jobs}: {error}",
-            hint="If its disk is full, make room for a second copy of the file.",
-        ) from error
+    count = count_jobs(state.jobs)
+    with job_snapshot(state.jobs) as copy:
+        archive.expect(size := os.fstat(copy.fileno()).st_size)
+        archive.add_file(f"{files.PREFIX}/{state.jobs.name}", copy, size)
     return count
 
 
@@ -142,7 +130,6 @@ def _count(state: StateDirectory) -> dict[str, int]:
         "versions": len(store.items("config", VERSION_LABEL)),
         "keys": sum(not key.for_others for key in KeyStore(store).all()),
         "secrets": len(list(state.contents("secret").glob("[!.]*"))),
-        "jobs": 0,
     }
 
 

@@ -1,7 +1,6 @@
 """`python -m funker.backends.local.backup.pack_program DIRECTORY FUNCTION...`: packs a volume.
 
-It writes the stream to stdout, and pauses the functions' replicas with SIGSTOP. It runs in its own
-session, so that it outlives a backup that is killed, and resumes them.
+It writes the stream to stdout, and pauses the functions' replicas with SIGSTOP.
 """
 
 from __future__ import annotations
@@ -9,47 +8,53 @@ from __future__ import annotations
 import contextlib
 import os
 import signal
+import subprocess
 import sys
 from collections.abc import Collection, Iterator
-from pathlib import Path
 
-from funker.backends.local.process import ProcessFiles
+from funker.backends.local.process import ProcessFiles, descendants_of
 from funker.backends.local.state import StateDirectory
 from funker.backup.volumes import packing
+
+#: Resumes the processes that it reads from stdin, once that ends or the time is up.
+_WATCHDOG = f"""
+import contextlib, os, signal, sys
+signal.signal(signal.SIGALRM, lambda *_: sys.exit())
+signal.setitimer(signal.ITIMER_REAL, {packing.MAX_PAUSE_S})
+with contextlib.ExitStack() as resume:
+    for line in sys.stdin:
+        resume.callback(os.kill, int(line), signal.SIGCONT)
+    signal.alarm(0)
+"""
 
 
 @contextlib.contextmanager
 def paused(state: StateDirectory, functions: Collection[str]) -> Iterator[None]:
     locks = [lock for name in functions for lock in state.run.glob(f"{name}.*.lock")]
     replicas = (ProcessFiles(state, lock.stem) for lock in locks)
-    pending = {
+    pending = roots = {
         pid for each in replicas if not each.has_exited() and (pid := each.stored_pids().get("pid"))
     }
     stopped: set[int] = set()
-    with contextlib.ExitStack() as resume:
+    with subprocess.Popen(
+        [sys.executable, "-IS", "-c", _WATCHDOG],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.DEVNULL,
+        stderr=subprocess.DEVNULL,  # a process may have exited
+        start_new_session=True,
+        text=True,
+    ) as watchdog:
         while pending:  # a stopped process starts no more children
+            print(*pending, sep="\n", file=watchdog.stdin, flush=True)
             for pid in pending:
-                resume.callback(_signal, pid, signal.SIGCONT)
-                _signal(pid, signal.SIGSTOP)
+                with contextlib.suppress(ProcessLookupError):
+                    os.kill(pid, signal.SIGSTOP)
             stopped |= pending
-            pending = {pid for pid, parent in _parents() if parent in stopped} - stopped
+            pending = {pid for root in roots for pid in descendants_of(root)} - stopped
         yield
 
 
-def _parents() -> Iterator[tuple[int, int]]:
-    """Yield each process's ID with that of its parent."""
-    for file in Path("/proc").glob("[0-9]*/stat"):
-        with contextlib.suppress(OSError):  # it has exited
-            yield int(file.parent.name), int(file.read_bytes().rpartition(b") ")[2].split()[1])
-
-
-def _signal(pid: int, signum: signal.Signals) -> None:
-    with contextlib.suppress(ProcessLookupError):
-        os.kill(pid, signum)
-
-
 def main(directory: str, *functions: str) -> None:
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     state = StateDirectory.of(os.environ)
     try:
         packing.snapshot(directory, sys.stdout.buffer, lambda: paused(state, functions))

@@ -49,9 +49,9 @@ def volumes_of(state: StateDirectory) -> dict[str, Volume]:
     return volumes
 
 
-def save(state: StateDirectory, archive: ArchiveWriter) -> tuple[VolumeWriter, list[str]]:
+def save(state: StateDirectory, archive: ArchiveWriter, writer: VolumeWriter) -> list[str]:
     """Add the volumes that belong to a backup, and describe the others."""
-    writer, omitted = VolumeWriter(archive), []
+    omitted = []
     for name, volume in volumes_of(state).items():
         if not volume.is_included:
             omitted.append(f"the volume {name} of {', '.join(volume.users) or 'no function'}")
@@ -60,7 +60,7 @@ def save(state: StateDirectory, archive: ArchiveWriter) -> tuple[VolumeWriter, l
             writer.add(name, _stream(state, volume))
         else:
             writer.fail(name, f"its directory {volume.directory} is missing")
-    return writer, omitted
+    return omitted
 
 
 def _stream(state: StateDirectory, volume: Volume) -> Generator[bytes]:

@@ -72,7 +72,6 @@ class LocalJobStores:
     def check_jobs(self, *, move_jobs: bool, new_jobs: bool) -> None:
         """Raise `ControllerFailed` if `up` would go on without jobs that nobody has given up."""
         history, store = self._history(), self._store_of(self._new)
-        # The job service checks a database server, which may be unreachable now.
         is_file = "://" not in history.in_use
         file = self._state.root / history.in_use if history.in_use else self._state.jobs
         if new_jobs:
@@ -81,9 +80,14 @@ class LocalJobStores:
                     f"{file} is a job store, which `--new-jobs` doesn't delete",
                     hint="To start without its jobs, run `funker down`, and move the file away.",
                 )
-        elif is_file and self._state.store_marker.exists() and not has_store(file):
+        elif self._state.store_marker.exists() and (
+            # The job service checks a database server that is unreachable now.
+            not has_store(file)
+            if is_file
+            else self.run("inspect", history.in_use, DEFAULT).is_missing
+        ):
             raise ControllerFailed(
-                f"the job store {file} is missing or empty",
+                f"the job store {file if is_file else 'in PostgreSQL'} is missing or empty",
                 hint="Restore it, or start without its jobs: `funker up --new-jobs`.",
             )
         elif store is not None and not move_jobs:

@@ -4,10 +4,7 @@ exporter     writes a swarm to an archive
 importer     recreates it on an unused swarm
 swarm_state  the archive's description of a swarm, and which objects belong to it (pure)
 relocation   adapts services and settings to the new swarm's nodes and images (pure)
-extraction   reads secrets and volumes through temporary services
-helper       the program that runs in those services
 selection    which volumes belong to a backup, and from which node (pure)
-copy_program saves, moves and restores those volumes on their nodes
 volumes      fills volumes on this node
 image_files  saves and loads images that exist on this node only
 records      the public key for backups, and the marker of an unfinished restore

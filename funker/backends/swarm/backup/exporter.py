@@ -6,15 +6,14 @@ Specs are read before volumes and images, so these have everything that the spec
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 from funker.backends.controller_settings import without_defaults
 from funker.backends.errors import NoController
 from funker.backends.installation_format import FIRST_FORMAT
 from funker.backends.labelled_store import HOLD_LABEL, OPERATION_LABEL, ROLLOUT_LABEL, KeyStore
-from funker.backends.swarm.backup import helper, image_files, records, selection, swarm_state
-from funker.backends.swarm.backup.extraction import Extractor
+from funker.backends.swarm.backup import image_files, records, selection, swarm_state
 from funker.backends.swarm.backup.swarm_state import SwarmState
 from funker.backends.swarm.control_plane import (
     current_settings,
@@ -23,6 +22,8 @@ from funker.backends.swarm.control_plane import (
     stack,
 )
 from funker.backends.swarm.control_plane.up import kept_image
+from funker.backends.swarm.copier import program
+from funker.backends.swarm.copier.client import Copier, File
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service
 from funker.backends.swarm.services import components
@@ -73,7 +74,7 @@ def export(
 
     Raises `NoController`, `BackupError` or another `BackendError`.
     """
-    local_node_id = str(engine.require_manager()["Swarm"]["NodeID"])
+    engine.require_manager()
     require_active(engine)
     require_complete(records.read_marker(engine))
     with engine.errors():
@@ -100,7 +101,7 @@ def export(
             settings = swarm_state.with_registry_image(settings, image, archived=images.names)
         own_image = kept_image.load(engine)
         gateway = controller.get("gateway")
-        owners = _volume_owners(controller, with_images=with_images)
+        owned = _own_volumes(controller, with_images=with_images)
         state = SwarmState(
             format=saved_settings.stored_format(engine) or FIRST_FORMAT,
             settings=settings,
@@ -110,29 +111,35 @@ def export(
             configs=configs,
             services=[_with_creation_time(function) for function in functions],
             images=images.names,
-            volumes=list(owners),
+            volumes=list(owned),
+            volume_names={component: data.source for component, data in owned.items()},
             gateway=dict(current_settings.operator_changes(gateway["Spec"])) if gateway else None,
             controller_image=own_image if "@" in running_images["anchor"] else None,
         )
         archive.expect(images.size)
         archive.add_bytes(swarm_state.STATE_MEMBER, state.model_dump_json(indent=1).encode())
-        extractor = Extractor(engine, controller["anchor"], local_node_id, service_prefix)
         homes, data = volume_store.load(engine), selection.data_of(services)
-        with contextlib.closing(extractor):
-            _add_secrets(archive, extractor, secret_objects)
-            job_count = _add_volumes(archive, extractor, owners)
-            saved = _add_data(engine, archive, extractor, data, controller["reconciler"])
+        counts = {"jobs": 0}
+        with contextlib.closing(Copier(engine, service_prefix)) as copier:
+            _add_secrets(archive, copier, secret_objects)
+            saved = _add_volumes(engine, archive, copier, [*owned.values(), *data], counts)
         if images.names:
             report_progress("saving the images")
             with image_files.saved(engine, images.names.values()) as file:
                 archive.add_parts(swarm_state.IMAGES, file)
-    included = {reference for reference in references if _has_image(state, reference)}
+    has_registry = "registry" in owned and saved.has(owned["registry"].source)
+    in_registry = f"{components.BUILTIN_REGISTRY}/"
+    included = {
+        reference
+        for reference in references
+        if reference in state.images or (has_registry and reference.startswith(in_registry))
+    }
     contents = {
         "functions": len(functions),
         "versions": len(versions),
         "keys": sum(not key.for_others for key in KeyStore(SwarmStore(engine)).all()),
         "secrets": sum(not _is_generated(spec) for spec in state.secrets),
-        "jobs": job_count,
+        **({} if "jobs" in owned and not saved.has(owned["jobs"].source) else counts),
         "images": len(included),
     }
     missing = {name for image in references.keys() - included for name in references[image]}
@@ -200,17 +207,14 @@ def _images(
     return users
 
 
-def _has_image(state: SwarmState, reference: str) -> bool:
-    is_in_registry = reference.startswith(f"{components.BUILTIN_REGISTRY}/")
-    return reference in state.images or (is_in_registry and "registry" in state.volumes)
-
-
-def _volume_owners(controller: Mapping[str, Service], *, with_images: bool) -> dict[str, Service]:
+def _own_volumes(
+    controller: Mapping[str, Service], *, with_images: bool
+) -> dict[str, selection.Data]:
     skipped = set() if with_images else {"registry"}
     if components.keeps_jobs_in_database(controller["jobs"]["Spec"]):
         skipped.add("jobs")
     return {
-        component: controller[component]
+        component: selection.data_of_component(controller[component])
         for component in swarm_state.VOLUME_COMPONENTS
         if component in controller and component not in skipped
     }
@@ -222,13 +226,13 @@ def _with_creation_time(function: Service) -> dict[str, Any]:
 
 
 def _add_secrets(
-    archive: ArchiveWriter, extractor: Extractor, objects: Sequence[Mapping[str, Any]]
+    archive: ArchiveWriter, copier: Copier, objects: Sequence[Mapping[str, Any]]
 ) -> None:
     """Add the secrets' contents, except those that a secrets driver provides."""
     report_progress("saving the secrets")
     ids = {item["Spec"]["Name"]: item["ID"] for item in objects if not item["Spec"].get("Driver")}
     unread = set(ids)
-    with contextlib.closing(extractor.secrets(ids)) as files:
+    with contextlib.closing(copier.secrets(ids)) as files:
         for header, content in files:
             if header.name in unread:  # some engines mount secrets of their own
                 archive.add_file(f"{swarm_state.SECRETS}/{header.name}", content, header.size)
@@ -238,28 +242,19 @@ def _add_secrets(
 
 
 def _add_volumes(
-    archive: ArchiveWriter, extractor: Extractor, owners: Mapping[str, Service]
-) -> int:
-    """Add the files of the components' volumes, and return the number of jobs."""
-    if owners:
-        report_progress(f"saving the volumes of {', '.join(owners)}")
-    job_count = 0
-    with contextlib.closing(extractor.volumes(owners)) as files:
-        for component, (header, content) in files:
-            job_count += int(header.pax_headers.get(helper.JOBS_HEADER, 0))
-            archive.expect(int(header.pax_headers.get(helper.SIZE_HEADER, 0)))
-            archive.add(f"{swarm_state.VOLUMES}/{component}/{header.name}", header, content)
-    return job_count
-
-
-def _add_data(
     engine: Engine,
     archive: ArchiveWriter,
-    extractor: Extractor,
+    copier: Copier,
     found: Sequence[selection.Data],
-    reconciler: Service,
+    counts: dict[str, int],
 ) -> VolumeWriter:
-    """Add the volumes of functions and other services."""
+    """Add the volumes that can be saved, and count the jobs in them."""
+
+    def counted(files: Generator[File]) -> Generator[File]:
+        for header, content in files:
+            counts["jobs"] += int(header.pax_headers.get(program.JOBS_HEADER, 0))
+            yield header, content
+
     writer = VolumeWriter(archive)
     for data in (each for each in found if each.is_included):
         # A home may have changed, or its node failed, while the volumes before it were saved.
@@ -269,9 +264,11 @@ def _add_data(
             writer.fail(data.source, "it is being moved or restored")
         elif isinstance(node, str):
             writer.fail(data.source, node)
+        elif component := components.component_of(data.users[0]):
+            files = counted(copier.files(component, data.mount, node))
+            writer.add_files(data.source, component, files, node=hostname(node))
         else:
-            stream = extractor.snapshot(data.mount, node["ID"], reconciler)
-            writer.add(data.source, stream, node=hostname(node))
+            writer.add(data.source, copier.snapshot(data.mount, node), node=hostname(node))
     return writer
 
 

@@ -45,7 +45,7 @@ from funker.backup.archive_format import parse
 from funker.backup.errors import BadArchive
 from funker.backup.reader import Archive, Member
 from funker.backup.restore_state import RestoreMarker, needs_import
-from funker.backup.volumes.members import is_volume
+from funker.backup.volumes.members import COMPONENTS, component_in, is_volume
 from funker.progress_log import report_progress
 
 _CLEANUP_HINT = (
@@ -60,7 +60,7 @@ def import_archive(engine: Engine, archive: Archive, overrides: Mapping[str, str
     require_active(engine)
     digest = archive.info.sha256
     with engine.errors(), archive.members() as members:
-        state = _read_state(members)
+        state = _read_state(members).without(archive.info.summary.failed)
         marker = records.read_marker(engine)
         existing = _existing(engine, state)
         if not needs_import(marker, digest, existing=existing, cleanup_hint=_CLEANUP_HINT):
@@ -188,7 +188,6 @@ def _create_networks(
 
 def _import_members(engine: Engine, state: SwarmState, members: Iterator[Member]) -> None:
     """Import the secrets, volumes and images. The members of each are adjacent."""
-    volume_groups = {f"{swarm_state.VOLUMES}/{component}": component for component in state.volumes}
     own = (member for member in members if not is_volume(member))  # those need the controller
     for group, grouped in itertools.groupby(own, _group):
         if group == swarm_state.SECRETS:
@@ -199,7 +198,9 @@ def _import_members(engine: Engine, state: SwarmState, members: Iterator[Member]
         elif group == swarm_state.IMAGES:
             report_progress("restoring the images")
             image_files.load(engine, (chunk for member in grouped for chunk in member.chunks))
-        elif component := volume_groups.get(group):
+        elif component := component_in(group):
+            if component not in state.volumes:  # it couldn't be saved completely
+                continue
             report_progress(f"restoring the volume {volumes.volume_name(component)}")
             files = (
                 (member.name.removeprefix(f"{group}/"), member)
@@ -215,7 +216,7 @@ def _group(member: Member) -> str:
     first, *others = member.name.split("/")
     if first.startswith(f"{swarm_state.IMAGES}."):
         return swarm_state.IMAGES
-    return "/".join([first, *others[:1]]) if first == swarm_state.VOLUMES else first
+    return "/".join([first, *others[:1]]) if first == COMPONENTS else first
 
 
 def _secret_spec(spec: Mapping[str, Any], contents: Mapping[str, bytes]) -> dict[str, Any]:

@@ -42,8 +42,7 @@ def data_of(services: Sequence[Service]) -> list[Data]:
         if component_of(service) or (stack_of(service) == STACK and not is_function(service)):
             continue
         for source, mount in local_mounts(service["Spec"]).items():
-            is_in_memory = Driver.of_mount(mount).options.get("type") == "tmpfs"
-            if not (is_in_memory or HOLDER_LABEL in labels_of(service)):
+            if not (Driver.of_mount(mount).is_in_memory or HOLDER_LABEL in labels_of(service)):
                 mounted.setdefault(source, []).append((service, mount))
     found = []
     for source, uses in sorted(mounted.items()):
@@ -54,6 +53,12 @@ def data_of(services: Sequence[Service]) -> list[Data]:
         ):
             found.append(Data(uses[0][1], [user for user, _ in uses], is_included))
     return found
+
+
+def data_of_component(service: Service) -> Data:
+    """Return the volume of a component of the controller."""
+    mounts = local_mounts(service["Spec"]).values()
+    return Data(next(each for each in mounts if each["Type"] == "volume"), [service], True)
 
 
 def _includes(service: Service, mount: MountSpec) -> bool:
@@ -91,7 +96,9 @@ def node_of(data: Data, homes: Homes, tasks: Sequence[Task]) -> Node | str:
 def _is_at_home(source: str, user: Service, tasks: Sequence[Task]) -> bool:
     """Whether the record says where a service's data is. Its owner may run it elsewhere."""
     runs = any(task["ServiceID"] == user["ID"] and is_running(task) for task in tasks)
-    is_kept = is_function(user) or (is_adopted_service(user) and not runs)
+    is_kept = (
+        is_function(user) or bool(component_of(user)) or (is_adopted_service(user) and not runs)
+    )
     return is_kept and source in governed_mounts(user["Spec"])
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import base64
 import json
 from collections.abc import Container, Iterable, Iterator, Mapping
-from typing import Annotated, Any
+from typing import Annotated, Any, Self
 
 from pydantic import AfterValidator, BaseModel
 
@@ -22,8 +22,6 @@ from funker.backends.swarm.services import service_reader
 STATE_MEMBER = "swarm.json"
 #: The directory with a file for each secret.
 SECRETS = "secrets"
-#: The directory with a subdirectory for each volume.
-VOLUMES = "volumes"
 #: The name of the output of `docker save`, which is split into parts.
 IMAGES = "images.tar"
 #: The components whose volumes belong to a backup. Each volume is named after its component.
@@ -53,8 +51,11 @@ class SwarmState(BaseModel, frozen=True):
     services: list[Spec]
     #: The images in the archive: the name under which each was saved, by its reference in specs.
     images: dict[str, str]
-    #: The components whose volumes are in the archive.
+    #: The components whose volumes belong to the archive. Its summary names those that have failed.
     volumes: list[str]
+
+    #: The name of each of those volumes. Missing up to release 0.4.0.
+    volume_names: dict[str, str] = {}
 
     #: The installation's format number. It is missing up to release 0.4.0.
     format: int = FIRST_FORMAT
@@ -64,6 +65,11 @@ class SwarmState(BaseModel, frozen=True):
     gateway: dict[str, Any] | None = None
     #: The saved `funker up --image`, if a registry has that image.
     controller_image: dict[str, str] | None = None
+
+    def without(self, failed: Container[str]) -> Self:
+        """Leave out the components whose volumes have these names."""
+        lost = {name for name, volume in self.volume_names.items() if volume in failed}
+        return self.model_copy(update={"volumes": [c for c in self.volumes if c not in lost]})
 
 
 def with_registry_image(

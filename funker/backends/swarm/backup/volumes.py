@@ -12,11 +12,10 @@ import docker.errors
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.services.network import STACK, STACK_LABEL
 from funker.backup.reader import Member
+from funker.backup.volumes.members import OWNERS
 
 #: The name of the container, and of its empty image.
 _NAME = "funker-restore"
-#: The user and group that own a component's files, as in the stack files. The default is root.
-OWNERS = {"jobs": 10001}
 _END_OF_TAR = bytes(2 * tarfile.BLOCKSIZE)
 
 

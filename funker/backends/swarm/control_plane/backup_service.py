@@ -97,18 +97,12 @@ def stop_if_outdated(engine: Engine, reconciler: ServiceSpec) -> None:
 
 
 def _wait_for_controller(engine: Engine) -> dict[str, Service]:
-    """Return the components, once they have settled and those with a volume run, or time is up."""
+    """Return the components, once they have settled, or time is up."""
     deadline = time.monotonic() + _CONTROLLER_TIMEOUT_S
     while True:
         controller = components.services_by_component(engine)
         updated_at = max((unix_time(s["UpdatedAt"]) for s in controller.values()), default=0.0)
-        is_settled = time.time() - updated_at > _SETTLE_TIME_S
-        is_ready = is_settled and all(
-            any(state_of(task) == "running" for task in Services(engine).tasks(service))
-            for component, service in controller.items()
-            if component in ("jobs", "caddy", "registry")
-        )
-        if is_ready or time.monotonic() > deadline:
+        if time.time() - updated_at > _SETTLE_TIME_S or time.monotonic() > deadline:
             return dict(controller)
         time.sleep(_POLL_INTERVAL_S)
 

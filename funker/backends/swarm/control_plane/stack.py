@@ -26,6 +26,7 @@ from funker.backends.swarm.control_plane import (
     secrets,
 )
 from funker.backends.swarm.control_plane.job_store import helper as job_store_helper
+from funker.backends.swarm.copier.client import Copier
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service
 from funker.backends.swarm.services import components
@@ -44,6 +45,7 @@ from funker.backends.swarm.services.service_reader import (
 )
 from funker.backends.swarm.services.store import SwarmStore
 from funker.backends.swarm.storage import node_jobs
+from funker.backends.swarm.temporary_service import MANUAL_BACKUP
 from funker.backends.swarm.usage import sleep_memory
 from funker.backends.swarm.volumes import holder
 from funker.backends.swarm.volumes.keeper import Keeper
@@ -102,6 +104,7 @@ def down(engine: Engine) -> list[str]:
         node_jobs.remove(engine)
         sleep_memory.remove(SwarmStore(engine))
         backup_service.stop(engine)
+        Copier(engine, MANUAL_BACKUP).close()
         job_store_helper.remove_leftover(engine)
         node_affinity.clear(engine)
         node_exclusion.lift_all(engine)  # without a reconciler, they would never end

@@ -6,5 +6,4 @@ move          `move`
 restore       `funker restore --volume` and `--jobs`
 lookup        finds users and nodes
 switch        stops the users, and changes the home
-transfer      copies volumes to a node
 """

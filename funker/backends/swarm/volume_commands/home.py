@@ -10,6 +10,7 @@ from funker.backends.errors import (
 )
 from funker.backends.models import HomeChange
 from funker.backends.operations.manager import Operations
+from funker.backends.swarm.adopted import owners
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Node, Service
 from funker.backends.swarm.rollout import stop_first
@@ -107,6 +108,9 @@ def _stop(engine: Engine, user: Service) -> str:
         if policies_of(user).active_scale:
             return f"funker scale {name}=auto"
         return f"funker scale {name}={replicas}" if replicas else ""
+    if is_adopted_service(user):  # a request would wake it
+        owners.set_count(engine, user, 0)
+        return f"funker scale {name}=auto"
     services.set_replicas_if(user, 0, lambda _: True)
     return f"docker service scale {name}={replicas}" if replicas else ""
 

@@ -15,6 +15,7 @@ from funker.backends.errors import (
 )
 from funker.backends.operations.manager import Operations
 from funker.backends.swarm import image_distribution
+from funker.backends.swarm.copier.client import Copier
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import MountSpec, Node, Service, Task
 from funker.backends.swarm.rollout.replica_readiness import wait_for_tasks
@@ -36,7 +37,6 @@ from funker.backends.swarm.services.service_reader import (
     is_function,
 )
 from funker.backends.swarm.services.tasks import TaskWatch
-from funker.backends.swarm.volume_commands import transfer
 from funker.backends.swarm.volume_commands.lookup import (
     mount_of,
     mounting,
@@ -78,7 +78,8 @@ def move(
         if not plan.records:
             return []
         origin = _origin(plan)
-        copier = transfer.Transfer(engine)
+        sources = [record.source for record in plan.records]
+        copier = Copier.for_move(engine, sources)
         for user in plan.users:
             _require_able_to_follow(engine, plan, user, destination)
         _require_free(engine, plan, origin, destination, replace=replace)
@@ -87,14 +88,13 @@ def move(
             copier.measure(plan.mounts, destination),
         )
         there.require(size - there.used, destination)
-        sources = [record.source for record in plan.records]
-        with switching(engine, operations, sources, destination, plan.users) as record:
+        with switching(engine, operations, sources, destination, plan.users):
             try:
                 # Tasks on a node that is down count as stopped, but may still write.
                 require_available(engine.api.inspect_node(origin["ID"]))
                 for each in sources:
                     _mark_incomplete(engine, each, destination)
-                copier.copy(record.key, plan.mounts, origin, destination, on_progress)
+                copier.copy(plan.mounts, origin, destination, on_progress)
             except BackendError as error:
                 error.add_hint(f"The home is still {hostname(origin)}.")
                 raise

@@ -8,13 +8,12 @@ from __future__ import annotations
 
 import functools
 import shlex
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 
 from funker.backends.errors import BackendError, NoController, NoNodeFits
 from funker.backends.operations.manager import Operations
-from funker.backends.swarm.backup import swarm_state
-from funker.backends.swarm.backup.volumes import OWNERS
 from funker.backends.swarm.control_plane import component_homes, saved_settings
+from funker.backends.swarm.copier.client import Copier
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Node, Service, ServiceSpec
 from funker.backends.swarm.services import components
@@ -33,18 +32,15 @@ from funker.backends.swarm.volume_commands.lookup import (
     require_stoppable,
 )
 from funker.backends.swarm.volume_commands.switch import switching
-from funker.backends.swarm.volume_commands.transfer import Transfer
 from funker.backends.swarm.volumes import store
 from funker.backends.swarm.volumes.record import constraint_for, key_of
 from funker.backends.swarm.volumes.rule import Homes, is_placed_by_funker
 from funker.backup.archive_format import SavedVolume
 from funker.backup.errors import BackupError
 from funker.backup.reader import Archive
-from funker.backup.volumes import members, packing
+from funker.backup.volumes import members
 from funker.progress_log import report_progress, report_warning
 from funker.protocol.errors import FunkerError
-
-_JOBS_FILE = "jobs.db"
 
 type Streams = Callable[[], Iterable[tuple[SavedVolume, Iterable[bytes]]]]
 
@@ -53,8 +49,18 @@ def restore_volumes(
     engine: Engine, operations: Operations, archive: Archive, names: Collection[str], node_name: str
 ) -> list[str]:
     """See `BackupManager.restore_volumes`."""
+    return _restore_each(engine, operations, archive, members.named(archive, names), node_name)
+
+
+def _restore_each(
+    engine: Engine,
+    operations: Operations,
+    archive: Archive,
+    saved: Sequence[SavedVolume],
+    node_name: str,
+) -> list[str]:
     lines = []
-    for node, volumes in _by_node(engine, members.named(archive, names), node_name):
+    for node, volumes in _by_node(engine, saved, node_name):
         streams = functools.partial(members.streams, archive, volumes)
         lines += _restore(engine, operations, volumes, node, streams)
     return lines
@@ -64,10 +70,12 @@ def restore_missing(engine: Engine, operations: Operations, archive: Archive) ->
     """See `BackupManager.finish_import`. A volume that fails doesn't cost the others."""
     failures = {}
     for volume in archive.info.summary.volumes:
+        if members.component_in(volume.member):
+            continue
         try:
             ((node, _),) = _by_node(engine, [volume], "")
             mount = mount_of(mounting(engine.api.services(), volume.name), volume.name)
-            if Transfer(engine).measure([mount], node).has_files:
+            if Copier.for_move(engine, [volume.name]).measure([mount], node).has_files:
                 report_warning(
                     f"{volume.name} on {hostname(node)} keeps the files that it has. To use them, "
                     f"run `funker volume home {volume.name} {hostname(node)}`. `--volume` "
@@ -94,20 +102,11 @@ def restore_jobs(
         raise NoController("this needs the controller", hint="Start it with `funker up`.")
     if components.keeps_jobs_in_database(jobs["Spec"]):
         raise BackendError("the jobs are in PostgreSQL", hint="Restore its own dump instead.")
-    volume = SavedVolume(name=component_homes.source_of(jobs["Spec"]), member="", size=0)
-    ((node, _),) = _by_node(engine, [volume], node_name)
-    name = f"{swarm_state.VOLUMES}/jobs/{_JOBS_FILE}"
-    with archive.members() as archived:
-        if (member := next((each for each in archived if each.name == name), None)) is None:
-            raise BackupError("the archive has no jobs, because they were in PostgreSQL")
-        volume = volume.model_copy(update={"size": member.header.size})
-        stream = packing.single_file(_JOBS_FILE, volume.size, member.chunks, owner=OWNERS["jobs"])
-
-        def pause_and_stream() -> Iterator[tuple[SavedVolume, Iterable[bytes]]]:
-            _pause(engine)
-            yield volume, stream
-
-        return _restore(engine, operations, [volume], node, pause_and_stream)
+    source, member = component_homes.source_of(jobs["Spec"]), f"{members.COMPONENTS}/jobs"
+    # Up to release 0.4.0, the summary doesn't list the job store.
+    size = next((each.size for each in archive.info.summary.volumes if each.member == member), 0)
+    volume = SavedVolume(name=source, member=member, size=size)
+    return _restore_each(engine, operations, archive, [volume], node_name)
 
 
 def _pause(engine: Engine) -> None:
@@ -183,7 +182,8 @@ def _restore(
     node: Node,
     streams: Streams,
 ) -> list[str]:
-    sources, transfer = [volume.name for volume in volumes], Transfer(engine)
+    sources = [volume.name for volume in volumes]
+    copier = Copier.for_move(engine, sources)
 
     def users() -> list[Service]:
         services = engine.api.services()
@@ -195,17 +195,19 @@ def _restore(
         for user in stopped:
             require_stoppable(engine, user)
         mounts = {source: mount_of(mounting(stopped, source), source) for source in sources}
-        usage = {source: transfer.measure([mount], node) for source, mount in mounts.items()}
+        usage = {source: copier.measure([mount], node) for source, mount in mounts.items()}
         needed = sum(volume.size + usage[volume.name].used for volume in volumes)
         min(usage.values(), key=lambda each: each.free).require(needed, node)
-        with switching(engine, operations, sources, node, stopped) as move:
+        with switching(engine, operations, sources, node, stopped):
             for volume, stream in streams():
                 name, kept = volume.name, ""
                 report_progress(f"restoring {name} on {hostname(node)}")
+                if members.component_in(volume.member) == "jobs":
+                    _pause(engine)
                 # Its users may have written their first files since it was measured.
-                if usage[name].has_files or transfer.measure([mounts[name]], node).has_files:
+                if usage[name].has_files or copier.measure([mounts[name]], node).has_files:
                     kept = members.name_for_present_copy(name)
-                transfer.install(move.key, mounts[name], node, stream, kept=kept)
+                copier.install(mounts[name], node, stream, kept=kept)
                 lines.append(f"restored {name} on {hostname(node)}")
                 if kept:
                     lines.append(f"its previous files are in the volume {kept} there")

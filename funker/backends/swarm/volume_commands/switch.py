@@ -16,6 +16,7 @@ from funker.backends.errors import (
 from funker.backends.operations.held import enter_phase
 from funker.backends.operations.manager import Operations
 from funker.backends.swarm import node_exclusion
+from funker.backends.swarm.copier.client import Copier
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Node, Service
 from funker.backends.swarm.rollout import stop_first
@@ -27,7 +28,6 @@ from funker.backends.swarm.services.service_reader import (
     desired_replicas,
     is_function,
 )
-from funker.backends.swarm.volume_commands import transfer
 from funker.backends.swarm.volume_commands.lookup import (
     operation_names,
 )
@@ -45,7 +45,7 @@ def switching(
     sources: Sequence[str],
     destination: Node,
     users: Sequence[Service],
-) -> Iterator[Move]:
+) -> Iterator[None]:
     """Stop the users during the block, and then switch. The caller holds their records."""
     record = Move(
         sources=tuple(sources),
@@ -64,7 +64,7 @@ def switching(
         _stop(engine, users)
         record = _enter(engine, record, "copying")
         store.write_labels(engine, store.load(engine), {})
-        yield record
+        yield
         _require_stopped(engine, users)
         _enter(engine, record, "switched")
     finally:
@@ -83,7 +83,7 @@ def conclude(engine: Engine, operation: str) -> None:
                 record_home(engine, source, node)
         # The receiver's container protects the copy from a prune until a holder does.
         Keeper(engine, record.sources).settle()
-        transfer.remove_services(engine, record.key)
+        Copier.for_move(engine, record.sources).close()
         services = Services(engine)
         for name, replicas in record.replicas.items():
             if service := services.named(name):

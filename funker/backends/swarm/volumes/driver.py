@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import Any, Self
 
 from funker.backends.swarm.engine.objects import MountSpec
+from funker.spec.adoption.images import MEMORY_FILE_SYSTEMS
 
 _DEFAULT = "local"
 
@@ -30,6 +31,11 @@ class Driver:
     @classmethod
     def _of(cls, name: str | None, options: Mapping[str, str] | None) -> Self:
         return cls((name or _DEFAULT).removesuffix(":latest"), options or {})
+
+    @property
+    def is_in_memory(self) -> bool:
+        """Whether its files are lost with its last container, on any node."""
+        return self.name == _DEFAULT and self.options.get("type") in MEMORY_FILE_SYSTEMS
 
     def difference(self, wanted: Driver) -> str:
         """Describe what isn't as wanted, without values, because these may have passwords."""

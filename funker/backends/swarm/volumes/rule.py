@@ -1,7 +1,7 @@
 """Derives from the records where a service may run, and why it has to wait. Pure.
 
-- Only the label `funker.shared-volumes` exempts a volume. Its driver and options prove nothing
-  about other nodes, because Docker creates a volume on each node separately.
+- Only the label `funker.shared-volumes` exempts a volume with lasting data. Its driver and options
+  prove nothing about other nodes, because Docker creates a volume on each node separately.
 - Funker writes no constraint into a stack's function or an adopted service, because their owner
   would remove it again. They wait until their own constraints confine them to the home.
 - A home keeps its label while it is paused, or unknown as after an election.
@@ -24,6 +24,7 @@ from funker.backends.swarm.services.service_reader import (
     is_function,
     stack_of,
 )
+from funker.backends.swarm.volumes.driver import Driver
 from funker.backends.swarm.volumes.record import (
     COMPONENT_CONSTRAINTS,
     Home,
@@ -61,9 +62,12 @@ def local_mounts(spec: ServiceSpec) -> dict[str, MountSpec]:
 
 
 def governed_mounts(spec: ServiceSpec) -> dict[str, MountSpec]:
-    """Like `local_mounts`, but empty for a service that is meant to use each node's own."""
+    """Like `local_mounts`, without a tmpfs, and empty for a service that uses each node's own."""
     is_exempt = "Global" in spec.get("Mode", ()) or shares_volumes(spec.get("Labels") or {})
-    return {} if is_exempt else local_mounts(spec)
+    mounts = {} if is_exempt else local_mounts(spec)
+    return {
+        name: mount for name, mount in mounts.items() if not Driver.of_mount(mount).is_in_memory
+    }
 
 
 def is_placed_by_funker(spec: ServiceSpec) -> bool:

@@ -55,6 +55,8 @@ def keep_volumes(engine: Engine, controller: Mapping[str, Service]) -> None:
             component_homes.fill(engine, spec, count or 1)
         elif specs.keys() >= {"reconciler", "router"} and not component_homes.current(engine, spec):
             creation.ensure(engine, specs)
+    if "jobs" in specs:
+        creation.ensure_database(engine, specs["jobs"])
 
 
 def gateway_addresses(engine: Engine) -> list[str]:

@@ -1,6 +1,6 @@
-"""Creates the job store in its volume: for a first installation, and for `--new-jobs`.
+"""Creates the job store: for a first installation, and for `--new-jobs`.
 
-The job service never does that itself, because an empty volume may mean that the jobs were lost.
+The job service never does that itself, because an empty store may mean that the jobs were lost.
 """
 
 from __future__ import annotations
@@ -8,13 +8,20 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from funker.backends.errors import ControllerFailed, ImageMissing, NoNodeFits, VolumeUnavailable
-from funker.backends.swarm.control_plane import component_homes
+from funker.backends.swarm.control_plane import component_homes, saved_settings, secrets
+from funker.backends.swarm.control_plane.job_store import url_secrets
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import ContainerSpec, Node, ServiceSpec
 from funker.backends.swarm.services.components import keeps_jobs_in_database
+from funker.backends.swarm.services.network import NETWORK
 from funker.backends.swarm.services.placement import REGISTRY_HINT, eligible_nodes, hostname
 from funker.backends.swarm.services.service_reader import container_of
-from funker.backends.swarm.temporary_service import container_like, run_on_nodes
+from funker.backends.swarm.temporary_service import (
+    NodeOutput,
+    container_like,
+    output_of_nodes,
+    secret_reference,
+)
 from funker.backends.swarm.volumes import store
 from funker.backends.swarm.volumes.rule import Homes
 from funker.backends.swarm.volumes.survey import Survey
@@ -22,6 +29,8 @@ from funker.progress_log import report_progress
 
 #: The name of the temporary service that creates the store.
 NAME = "funker-create-jobs"
+#: The saved setting that identifies the last URL at which a store was created.
+_CREATED = "created_database"
 
 type Specs = Mapping[str, ServiceSpec]
 
@@ -67,22 +76,42 @@ def replace_lost(engine: Engine, specs: Specs, *, keeps_jobs: bool) -> Node:
     return node
 
 
-def create(engine: Engine, jobs: ServiceSpec, node: Node) -> str:
-    """Create a store on the node, unless it has one. Return what `funker.jobs.volume` prints."""
-    report_progress(f"creating the job store on {hostname(node)}")
+def ensure_database(engine: Engine, jobs: ServiceSpec, *, again: bool = False) -> None:
+    """Create the tables in PostgreSQL once for each URL, or `again`. Raises `ControllerFailed`."""
+    if not (keeps_jobs_in_database(jobs) and (secret := url_secrets.in_use(engine))):
+        return
+    identity = secret.labels.get(secrets.STORE_LABEL, secret.id)
+    if again or saved_settings.load(engine).get(_CREATED) != identity:
+        access: ContainerSpec = {
+            "Env": [f"FUNKER_STORE_FILE=/run/secrets/{secret.name}"],
+            "Secrets": [secret_reference(secret.name, secret.id)],
+        }
+        node = engine.api.inspect_node(engine.api.info()["Swarm"]["NodeID"])
+        create(engine, jobs, node, access)
+        saved_settings.save(engine, {_CREATED: identity})
+
+
+def create(
+    engine: Engine, jobs: ServiceSpec, node: Node, database: ContainerSpec | None = None
+) -> str:
+    """Create a store, unless it exists. Return what `funker.jobs.volume` prints.
+
+    `database` gives access to PostgreSQL. Without it, the store is in the node's volume.
+    """
+    place = "in PostgreSQL" if database else f"on {hostname(node)}"
+    report_progress(f"creating the job store {place}")
     template = container_of({"Spec": jobs})
-    container: ContainerSpec = {
-        **container_like(template),
-        "Command": ["python3", "-m", "funker.jobs.volume"],
-        "Mounts": template["Mounts"],
-    }
-    output = run_on_nodes(engine, NAME, container, [node], labels=jobs["Labels"]).get(
-        node["ID"], ""
+    container = container_like(template) | (database or {"Mounts": template["Mounts"]})
+    container["Command"] = ["python3", "-m", "funker.jobs.volume"]
+    network = NETWORK if database else ""
+    outputs = output_of_nodes(
+        engine, NAME, container, [node], labels=jobs["Labels"], network=network
     )
+    output = outputs.get(node["ID"], NodeOutput()).last_line
     if not output.startswith("jobs: "):
         raise ControllerFailed(
-            f"the job store can't be created on {hostname(node)}: {output or 'no output'}",
-            hint="Check that node's disk, and whether it can get the controller's image.",
+            f"the job store can't be created {place}: {output or 'no output'}",
+            hint="Check that, and whether the node can get the controller's image.",
         )
     return output.removeprefix("jobs: ")
 

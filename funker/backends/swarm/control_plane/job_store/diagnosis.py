@@ -44,10 +44,12 @@ def diagnose(
         state_of(task) == "running" and task.get("NodeID") not in down for task in tasks
     )
     if _has_no_store(tasks[-2:], now):
+        place, remedy = f"on {names}", "`funker restore --jobs` brings back those of a backup"
+        if components.keeps_jobs_in_database(service["Spec"]):
+            place, remedy = "in PostgreSQL", "Load a dump into the database"
         return ControllerFailed(
-            f"the jobs are missing: their store on {names} is deleted or empty",
-            hint="`funker restore --jobs` brings back those of a backup. To start without them: "
-            "`funker up --new-jobs`.",
+            f"the jobs are missing: their store {place} is deleted or empty",
+            hint=f"{remedy}. To start without them: `funker up --new-jobs`.",
         )
     if is_running:
         return None

@@ -10,7 +10,7 @@ import contextlib
 from collections.abc import Collection, Iterator, Mapping
 
 from funker.backends.controller_settings import without_defaults
-from funker.backends.errors import BackendError
+from funker.backends.errors import BackendError, ControllerFailed
 from funker.backends.swarm.control_plane import (
     backup_service,
     component_homes,
@@ -22,7 +22,7 @@ from funker.backends.swarm.control_plane import (
     secrets,
 )
 from funker.backends.swarm.control_plane.address import certificate_copies, homes
-from funker.backends.swarm.control_plane.job_store import diagnosis
+from funker.backends.swarm.control_plane.job_store import creation, diagnosis
 from funker.backends.swarm.control_plane.job_store.change import SwarmJobStores
 from funker.backends.swarm.control_plane.rolling_update import RollingUpdate
 from funker.backends.swarm.control_plane.up import checks, https_nodes, kept_image
@@ -62,6 +62,13 @@ def apply(engine: Engine, plan: Plan) -> list[str]:
             lines += _ensure_networks(engine, plan, ())[1]
             stores.require_no_jobs_left()
         lines += stores.give_home(new_jobs=config.new_jobs)
+        if components.keeps_jobs_in_database(specs["jobs"]):
+            lines += _ensure_networks(engine, plan, ())[1]
+            try:
+                creation.ensure_database(engine, specs["jobs"], again=config.new_jobs)
+            except ControllerFailed:  # the reconciler keeps trying, and the job service says why
+                if config.new_jobs:
+                    raise
         before = components.services_by_component(engine)
         with RollingUpdate(engine) as update, engine.errors():
             lines += _write_services(engine, plan, update, port_conflicts)

@@ -5,8 +5,8 @@ import pytest
 from funker.backends.errors import NoNodeFits, VolumeUnavailable
 from funker.backends.swarm.backend import Swarm
 from funker.backends.swarm.control_plane import saved_settings
+from funker.backends.swarm.copier.client import Copier, Usage
 from funker.backends.swarm.volume_commands import restore
-from funker.backends.swarm.volume_commands.transfer import Transfer, Usage
 from funker.backends.swarm.volumes.record import constraint_for, key_of
 from funker.backends.swarm.volumes.survey import Survey
 from funker.backup.archive_format import SavedVolume
@@ -24,7 +24,7 @@ def run(swarm, monkeypatch):
     """Restores `data`, and returns the node, the volume for its present files, and the warnings."""
     installs = []
 
-    def install(_self, _key, _mount, node, _stream, *, kept):
+    def install(_self, _mount, node, _stream, *, kept):
         assert swarm.spec()["Mode"]["Replicated"]["Replicas"] == 0
         installs.append((node["ID"], kept))
 
@@ -32,7 +32,7 @@ def run(swarm, monkeypatch):
         def measure(_self, _mounts, on):
             return Usage(used=0, free=free, has_files=on["ID"] == "b")
 
-        monkeypatch.setattr(Transfer, "measure", measure)
+        monkeypatch.setattr(Copier, "measure", measure)
         swarm.replicas["app"], warnings = "", []
         ((chosen, volumes),) = restore._by_node(swarm.engine, [DATA], node)
         operations = Swarm(swarm.engine).operations
@@ -41,7 +41,7 @@ def run(swarm, monkeypatch):
         assert swarm.spec()["Mode"]["Replicated"]["Replicas"] == 1
         return *installs[0], warnings
 
-    monkeypatch.setattr(Transfer, "install", install)
+    monkeypatch.setattr(Copier, "install", install)
     return run
 
 

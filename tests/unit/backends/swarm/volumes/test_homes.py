@@ -12,6 +12,7 @@ from funker.backends.swarm.backend import Swarm
 from funker.backends.swarm.services.adoption_records import RECORD_LABEL
 from funker.backends.swarm.services.components import COMPONENT_LABEL, HOLDER_LABEL
 from funker.backends.swarm.services.exclusion_label import set_home_constraints
+from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import STACK_LABEL
 from funker.backends.swarm.services.placement import eligible_nodes, matching_nodes
 from funker.backends.swarm.services.service_settings import SwarmContext
@@ -384,6 +385,28 @@ def test_after_the_home_has_left_the_users_start_only_on_a_copy(swarm, set_home,
     assert set_home(empty=empty).start_commands == commands
     swarm.play()
     assert swarm.spec()["Mode"]["Replicated"]["Replicas"] == (0 if empty else 1)
+
+
+def test_a_sleeping_adopted_service_stays_stopped_on_an_empty_volume(swarm, monkeypatch):
+    monkeypatch.setattr(Survey, "content", lambda *_: {"b": "empty"})
+    swarm.run(adopted("node.hostname==b"), "b")
+    swarm.play()
+    swarm.replicas["app"] = ""
+    services, backend = Services(swarm.engine), Swarm(swarm.engine)
+    services.set_replicas_if(services.existing("app"), 0, lambda _: True)
+    change = backend.set_volume_home("data", "b", empty=True, force=False)
+    assert change.start_commands == ("funker scale app=auto",)
+    with pytest.raises(BackendError, match="has stopped app"):
+        services.set_replicas_if(services.existing("app"), 1, lambda _: True)
+    backend.scale_adopted("app", None)
+    assert services.set_replicas_if(services.existing("app"), 1, lambda _: True)
+
+
+@pytest.mark.parametrize("kind", ["tmpfs", "ramfs"])
+def test_a_volume_in_memory_gets_no_home(swarm, kind):
+    swarm.run(app(mounts=[VOLUME | {"volume_options": {"type": kind, "device": kind}}]), "b")
+    swarm.play("down")
+    assert (swarm.homes.records, swarm.homes.obstacle(swarm.spec())) == ({}, None)
 
 
 @pytest.mark.parametrize(

@@ -1,14 +1,17 @@
-"""Runs `funker.backup.volumes` on a node, for the volumes in `/volumes`.
+"""Reads and writes the volumes in `/volumes`. It reports in lines of JSON.
 
     measure            prints their size, and the free space beside them
-    save HOST SOURCE   sends a snapshot to HOST, and pauses the containers that write to SOURCE
     pack HOST          for a move: sends them to HOST, and prints their digest
     unpack             for a move: replaces their files with a sender's, and prints their digest
-    forward HOST       for a restore: sends the frames on stdin to HOST
+    save HOST SOURCE   for a backup: sends a snapshot, and pauses the writers of SOURCE for it
+    tar HOST COMPONENT for a backup: sends the files of a component of the controller
     install            for a restore: replaces their files with a sender's, keeping them in `/kept`
 
-It reports in lines of JSON. This source runs with `python3 -c` in the controller's image, after the
-modules that it imports, as `extraction.copy_command` puts them together.
+These actions are started with `exec`, whose input and output reach no log:
+
+    secrets            writes the mounted secrets to stdout, as a tar stream
+    receive            writes what a sender sends to stdout
+    forward HOST       sends the frames on stdin to HOST
 """
 
 import contextlib
@@ -19,8 +22,10 @@ import json
 import os
 import shutil
 import signal
+import socket
 import stat
 import sys
+import tarfile
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -29,14 +34,28 @@ from typing import IO, Any, cast
 import docker
 
 if __name__ != "__main__":
-    from funker.backends.swarm.backup.helper import download, upload
-    from funker.backup.volumes.packing import attributes_of, snapshot, used_bytes
+    from funker.backends.swarm.copier.channel import download, upload
+    from funker.backup.job_snapshot import count_jobs, has_store, job_snapshot
+    from funker.backup.volumes.packing import MAX_PAUSE_S, attributes_of, snapshot, used_bytes
     from funker.backup.volumes.unpacking import has_files, install, remove, sync, unpack
 
 ROOT = Path("/volumes")
 KEPT = Path("/kept")
 #: The length of a frame's header, which has the length of its content. An empty frame is the last.
 FRAME_HEADER_BYTES = 4
+#: The pax header with the number of jobs in a job store.
+JOBS_HEADER = "FUNKER.jobs"
+#: How long a backup waits for a sender that was running when it began to receive.
+_SENDER_TIMEOUT_S = 30
+#: Resumes the containers in its arguments.
+_WATCHDOG = f"""
+import contextlib, sys, time
+time.sleep({MAX_PAUSE_S})
+import docker
+for id in sys.argv[1:]:
+    with contextlib.suppress(docker.errors.APIError):
+        docker.from_env().api.unpause(id)
+"""
 _BLOCK_BYTES = 1024 * 1024
 _REPORT_INTERVAL_S = 0.5
 #: The time between the copy and the original's digest. A small volume is copied and hashed within
@@ -94,12 +113,42 @@ def _content_hash(path: str) -> str:
 def paused_writers(source: str) -> Iterator[None]:
     """Pause the node's containers that can write to a volume, or to a bind mount's path."""
     with contextlib.closing(docker.from_env().api) as api, contextlib.ExitStack() as resume:
-        for container in api.containers(filters={"status": "running"}):
-            mounts = (mount for mount in container["Mounts"] if mount["RW"])
-            if any(source == (mount.get("Name") or mount["Source"]) for mount in mounts):
-                resume.callback(_unless_stopped, api.unpause, container["Id"])
-                _unless_stopped(api.pause, container["Id"])
+        writers = [
+            container["Id"]
+            for container in api.containers(filters={"status": "running"})
+            for mount in container["Mounts"]
+            if mount["RW"] and source == (mount.get("Name") or mount["Source"])
+        ]
+        if writers:
+            watchdog = _start_watchdog(api, writers)
+            resume.callback(_unless_stopped, api.kill, watchdog)
+        for writer in writers:
+            resume.callback(_unless_stopped, api.unpause, writer)
+            _unless_stopped(api.pause, writer)
         yield
+
+
+def _start_watchdog(api: docker.APIClient, writers: list[str]) -> str:
+    """Start a container that ends the pause at its limit, even if this one has been killed."""
+    own = api.inspect_container(socket.gethostname())
+    mounts = [mount for mount in own["HostConfig"]["Mounts"] if not _is_volume(mount["Target"])]
+    host_config = {
+        "Mounts": mounts,  # Docker's socket
+        "SecurityOpt": own["HostConfig"]["SecurityOpt"],
+        "CapDrop": ["ALL"],
+        "NetworkMode": "none",
+        "AutoRemove": True,
+    }
+    command = ["python3", "-c", _WATCHDOG, *writers]
+    created = api.create_container(
+        own["Image"], entrypoint=command, user="0", host_config=host_config
+    )
+    api.start(created["Id"])
+    return str(created["Id"])
+
+
+def _is_volume(target: str) -> bool:
+    return Path(target).is_relative_to(ROOT)
 
 
 def _unless_stopped(action: Any, container_id: str) -> None:
@@ -145,6 +194,37 @@ def _unpack() -> None:
     sync(_volumes())
 
 
+def _write_job_store(tar: tarfile.TarFile, store: Path) -> None:
+    if not has_store(store):
+        raise FileNotFoundError("the job store is missing or empty")
+    with job_snapshot(store) as copy:
+        header = tar.gettarinfo(arcname=store.name, fileobj=copy)
+        header.pax_headers = {JOBS_HEADER: str(count_jobs(store))}
+        tar.addfile(header, copy)
+
+
+def _write_files(tar: tarfile.TarFile, root: Path, directory: Path) -> None:
+    """Add the regular files, except the registry's unfinished uploads and Caddy's locks."""
+    for path in sorted(directory.iterdir()):
+        with contextlib.suppress(FileNotFoundError):
+            if path.is_symlink() or path.name == "_uploads" or path == root / "caddy" / "locks":
+                continue
+            if path.is_dir():
+                _write_files(tar, root, path)
+            elif path.is_file():
+                with path.open("rb") as file:
+                    name = str(path.relative_to(root))
+                    tar.addfile(tar.gettarinfo(arcname=name, fileobj=file), file)
+
+
+def _write_tar(output: IO[bytes], root: Path, component: str = "") -> None:
+    with tarfile.open(fileobj=output, mode="w|", dereference=True) as tar:
+        if component == "jobs":
+            _write_job_store(tar, root / "jobs.db")
+        else:
+            _write_files(tar, root, root)
+
+
 def _forward(output: IO[bytes]) -> None:
     while size := int.from_bytes(sys.stdin.buffer.read(FRAME_HEADER_BYTES)):
         output.write(sys.stdin.buffer.read(size))
@@ -171,6 +251,13 @@ def main(action: str, *arguments: str) -> None:
         host, source = arguments
         (volume,) = _volumes()
         upload(host, lambda output: snapshot(str(volume), output, lambda: paused_writers(source)))
+    elif action == "tar":
+        upload(arguments[0], lambda output: _write_tar(output, _volumes()[0], arguments[1]))
+    elif action == "secrets":
+        _write_tar(sys.stdout.buffer, Path("/run/secrets"))
+    elif action == "receive":
+        with download(_SENDER_TIMEOUT_S) as stream:
+            shutil.copyfileobj(stream, sys.stdout.buffer, _BLOCK_BYTES)
     elif action == "forward":
         upload(arguments[0], _forward)
     elif action == "install":
