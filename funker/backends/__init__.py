@@ -13,10 +13,10 @@ propagation          waits until the router applies a change
 restarts             rolling restarts after a secret or key changes
 backup_worker        the process that makes a scheduled backup
 dev_discovery        lets commands find the temporary controller of `funker dev`
-labelled_store       storage for versions, keys, and projects' secrets and configs
-rollout_store        storage for the records of rollouts
+labelled_store       the store of items that each backend provides, and functions' versions
+records              typed records in that store
+store_backend        the kinds of records that all backends keep, and the methods that use them
 hash_seed            gives a function's sets the same order in each replay
-hold_store           storage for the holds of `funker wake`
 installation_format  the format number of the stored data
 controller_settings  the table of controller settings and `funker up` options
 controller_config    parses the options of one `funker up`

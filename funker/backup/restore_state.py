@@ -11,28 +11,15 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from pydantic import BaseModel, ValidationError
+from pydantic import BaseModel
 
 from funker.backup.errors import RestoreIncomplete, TargetInUse
 
-#: Format version of the marker.
-_FORMAT = 1
-
 
 class RestoreMarker(BaseModel, frozen=True):
-    format: int = _FORMAT
     #: The SHA-256 of the archive.
     archive: str
     is_imported: bool = False
-
-    @classmethod
-    def parse(cls, text: bytes) -> RestoreMarker:
-        """A marker that this release can't read counts as another archive's incomplete import."""
-        try:
-            marker = cls.model_validate_json(text)
-        except ValidationError:
-            return cls(archive="unknown")
-        return marker if marker.format == _FORMAT else cls(archive="unknown")
 
 
 def needs_import(

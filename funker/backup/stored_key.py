@@ -1,12 +1,8 @@
-"""The form in which backends store the public key for backups. Pure."""
+"""The check that a backend has a public key for backups. Pure."""
 
 from __future__ import annotations
 
-import json
-
 from funker.backup.errors import BadKey
-
-_FORMAT = 1
 
 
 def required(public_key: str) -> str:
@@ -17,21 +13,3 @@ def required(public_key: str) -> str:
             hint="Create one, once: `funker backup --new-key backup.key`.",
         )
     return public_key
-
-
-def encode(public_key: str) -> bytes:
-    return json.dumps({"format": _FORMAT, "public_key": public_key}).encode()
-
-
-def decode(stored: bytes) -> str:
-    """Raises `BadKey`."""
-    try:
-        fields = json.loads(stored)
-        if fields["format"] == _FORMAT:
-            return str(fields["public_key"])
-    except ValueError, KeyError, TypeError:
-        pass
-    raise BadKey(
-        "the stored backup key is invalid, or from a later release",
-        hint="Use that release, or replace the key: `funker backup --new-key FILE`.",
-    )

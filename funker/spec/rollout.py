@@ -26,13 +26,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, fields, replace
 from typing import Any, Literal, NamedTuple, Self, get_args
 
-from funker import __version__
 from funker.spec.access import Access
 from funker.spec.canary import LABEL as CANARY_LABEL
 from funker.spec.versions import DEPLOY_LABEL, NUMBER_LABEL
 
-#: Format version of the stored JSON. Increment it for changes that earlier releases would misread.
-FORMAT = 1
 #: The author of automatic rollbacks in `funker versions`. Users appear as `USER@HOST`.
 AUTHOR = "reconciler"
 #: How long a step is retried after transient errors, in seconds.
@@ -151,12 +148,12 @@ class RolloutRecord:
 
     def to_json(self) -> dict[str, Any]:
         values = {each.name: getattr(self, each.name) for each in fields(self)}
-        return {"format": FORMAT, "funker": __version__, **values, "access": self.access.to_json()}
+        return {**values, "access": self.access.to_json()}
 
     @classmethod
     def from_json(cls, stored: Mapping[str, Any]) -> Self:
-        """Raises `KeyError`, `ValueError` or `TypeError` for another format or invalid fields."""
-        if stored["format"] != FORMAT or stored["phase"] not in get_args(Phase):
+        """Raises `KeyError`, `ValueError` or `TypeError` for invalid fields."""
+        if stored["phase"] not in get_args(Phase):
             raise ValueError("the record is from a later release")
         values = {each.name: stored[each.name] for each in fields(cls) if each.name in stored}
         values["access"] = Access.from_json(dict(stored["access"]))

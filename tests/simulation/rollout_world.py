@@ -18,10 +18,9 @@ from dataclasses import dataclass, replace
 from funker.backends import deployment, models, narrowing, propagation
 from funker.backends.deployment import RolloutPlan, RunningVersion
 from funker.backends.errors import DeployFailed, EngineUnavailable
-from funker.backends.labelled_store import StoreBackend
 from funker.backends.models import DeployedFunction
 from funker.backends.operations.manager import Operations
-from funker.backends.rollout_store import RolloutStore
+from funker.backends.store_backend import StoreBackend
 from funker.names.canaries import canary_of
 from funker.protocol.errors import FunctionNotFound, FunkerError
 from funker.protocol.status import CrashLoop, FunctionStatus, RouterStatus
@@ -113,7 +112,7 @@ class _Store(MemoryStore):
             super().remove(item)
 
 
-class Backend(StoreBackend, RolloutStore):
+class Backend(StoreBackend):
     """A version behaves as its image's name says: good, errors, quiet, crashes or broken."""
 
     def __init__(self, faults):

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from funker.backends.labelled_store import KeyStore
 from funker.backends.local.state import StateDirectory
 from funker.backends.local.store import FileStore
+from funker.backends.store_backend import KEYS, stored_keys
 from funker.protocol.key_files import make_client_key, make_keys, read, router_keys
 from funker.protocol.key_permissions import GATEWAY, gateway_key
 from funker.service.caddy_secret import make_caddy_key
@@ -27,11 +27,10 @@ def ensure_keys(state: StateDirectory) -> None:
         state.write(state.client_key, client)
     if not state.caddy_key.exists():
         state.write(state.caddy_key, make_caddy_key())
-    keys = KeyStore(FileStore(state))
-    if not (state.gateway_key.exists() and any(key.for_others for key in keys.all())):
+    store = FileStore(state)
+    if not (state.gateway_key.exists() and any(key.for_others for key in stored_keys(store))):
         state.write(state.gateway_key, _client_key(state))
-        keys.remove(GATEWAY)
-        keys.add(gateway_key(read_public_key(state.gateway_key)))
+        KEYS.put(store, gateway_key(read_public_key(state.gateway_key)), GATEWAY)
 
 
 def ensure_function_key(state: StateDirectory, name: str) -> None:

@@ -11,19 +11,22 @@ secrets/BASE.NUMBER      the content of a project's secret, with a digest in `.B
 configs/BASE.NUMBER      the content of a project's config, likewise
 notifications/alerts     the state of notifications
 scheduled-backups/state  the state of scheduled backups
+backup-key.json          the public key for backups
+restore.json             marks an unfinished restore
 """
 
 from __future__ import annotations
 
 import contextlib
 import json
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from functools import partial
+import re
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
 from funker.backends.labelled_store import (
     ALERTS_LABEL,
+    BACKUP_KEY_LABEL,
     BACKUP_STATE_LABEL,
     CONTENT_LABEL,
     DIGEST_LABEL,
@@ -31,6 +34,7 @@ from funker.backends.labelled_store import (
     NUMBER_LABEL,
     OPERATION_LABEL,
     PENDING_LABEL,
+    RESTORE_LABEL,
     ROLLOUT_LABEL,
     VERSION_LABEL,
     VOLUME_PROJECT_LABEL,
@@ -38,17 +42,22 @@ from funker.backends.labelled_store import (
     item_name,
 )
 from funker.backends.local.state import StateDirectory
+from funker.backends.records import ONLY
 from funker.spec.content import Kind
 from funker.spec.labels import KEY_LABEL
 
-#: The subdirectory that records unfinished project deploys, with one file per function.
-_PENDING_DIRECTORY = "pending"
-#: The subdirectories with files named FUNCTION@ITEM or VOLUME@ITEM, by the label of their items.
-_FUNCTION_DIRECTORIES = {
-    ROLLOUT_LABEL: "rollouts",
-    HOLD_LABEL: "holds",
-    OPERATION_LABEL: "operations",
-    VOLUME_PROJECT_LABEL: "claims",
+#: The file of each kind of record, by its label. `key` is the label's value, and `name` the item's.
+_RECORD_FILES = {
+    KEY_LABEL: "keys/{key}.json",
+    PENDING_LABEL: "pending/{key}",
+    ROLLOUT_LABEL: "rollouts/{key}@{name}",
+    OPERATION_LABEL: "operations/{key}@{name}",
+    HOLD_LABEL: "holds/{key}@{name}",
+    VOLUME_PROJECT_LABEL: "claims/{key}@{name}",
+    ALERTS_LABEL: "notifications/alerts",
+    BACKUP_STATE_LABEL: "scheduled-backups/state",
+    BACKUP_KEY_LABEL: "backup-key.json",
+    RESTORE_LABEL: "restore.json",
 }
 
 
@@ -76,17 +85,11 @@ class FileStore:
 
     def items(self, kind: Kind, label: str, value: str = "") -> list[Item]:
         """Return the matching items. Projects' secrets and configs come without their content."""
-        finders: dict[str, Callable[[Kind, str], Iterable[Item]]] = {
-            VERSION_LABEL: self._versions,
-            KEY_LABEL: self._keys,
-            CONTENT_LABEL: self._contents,
-            PENDING_LABEL: self._pending,
-            **{each: partial(self._function_items, each) for each in _FUNCTION_DIRECTORIES},
-            ALERTS_LABEL: partial(self._only_item, ALERTS_LABEL),
-            BACKUP_STATE_LABEL: partial(self._only_item, BACKUP_STATE_LABEL),
-        }
         with self._state.translate_errors():
-            return list(finders[label](kind, value or "*"))
+            if label in _RECORD_FILES:
+                return self._records(label, value or "*")
+            find = {VERSION_LABEL: self._versions, CONTENT_LABEL: self._contents}[label]
+            return list(find(kind, value or "*"))
 
     def replace(self, kind: Kind, name: str, content: bytes, label: str, value: str) -> None:
         """Overwrite the one file that items with this label share."""
@@ -122,33 +125,21 @@ class FileStore:
             for name, fields in _read_versions(file).items():
                 yield Item(kind, name, {VERSION_LABEL: file.stem}, json.dumps(fields).encode())
 
-    def _keys(self, kind: Kind, key: str) -> Iterator[Item]:
-        for file in self._state.keys.glob(f"{key}.json"):
-            with contextlib.suppress(FileNotFoundError):  # just removed
-                yield Item(kind, file.stem, {KEY_LABEL: file.stem}, file.read_bytes())
-
-    def _pending(self, kind: Kind, function: str) -> Iterator[Item]:
-        for file in (self._state.root / _PENDING_DIRECTORY).glob(function):
-            with contextlib.suppress(FileNotFoundError):  # just removed
-                if not file.name.startswith("."):  # still being written
-                    yield Item(kind, file.name, {PENDING_LABEL: file.name}, file.read_bytes())
-
-    def _function_items(self, label: str, kind: Kind, function: str) -> list[Item]:
-        items = []
-        for file in (self._state.root / _FUNCTION_DIRECTORIES[label]).glob(f"{function}@*"):
-            owner, _, name = file.name.partition("@")
-            try:
-                if not owner.startswith("."):  # still being written
-                    items.append(Item(kind, name, {label: owner}, file.read_bytes()))
-            except FileNotFoundError:  # the listing may lack the item that has just replaced it
-                return self._function_items(label, kind, function)
+    def _records(self, label: str, key: str) -> list[Item]:
+        items, pattern = [], _RECORD_FILES[label]
+        fields = re.compile(pattern.format(key="(?P<key>[^@]+)", name="(?P<name>.+)"))
+        for file in self._state.root.glob(pattern.format(key=key, name="*")):
+            match = fields.fullmatch(str(file.relative_to(self._state.root)))
+            if match and not file.name.startswith("."):  # or it is still being written
+                found = {"key": ONLY, "name": file.name} | match.groupdict()
+                try:
+                    content = file.read_bytes()
+                except FileNotFoundError:  # the listing may lack the item that has just replaced it
+                    if file.is_symlink():
+                        continue
+                    return self._records(label, key)
+                items.append(Item("config", found["name"], {label: found["key"]}, content))
         return items
-
-    def _only_item(self, label: str, kind: Kind, _: str) -> Iterator[Item]:
-        labels = {label: "true"}
-        file = self._file(kind, "", labels)
-        with contextlib.suppress(FileNotFoundError):
-            yield Item(kind, file.name, labels, file.read_bytes())
 
     def _contents(self, kind: Kind, base_name: str) -> Iterator[Item]:
         for file in self._state.contents(kind).glob(f"{base_name}.*"):
@@ -160,17 +151,8 @@ class FileStore:
                 yield Item(kind, file.name, labels, created=created)
 
     def _file(self, kind: Kind, name: str, labels: Mapping[str, str]) -> Path:
-        if key := labels.get(KEY_LABEL):
-            return self._state.keys / f"{key}.json"
-        if function := labels.get(PENDING_LABEL):
-            return self._state.root / _PENDING_DIRECTORY / function
-        for label, directory in _FUNCTION_DIRECTORIES.items():
-            if function := labels.get(label):
-                return self._state.root / directory / f"{function}@{name}"
-        if ALERTS_LABEL in labels:
-            return self._state.notifications / "alerts"
-        if BACKUP_STATE_LABEL in labels:
-            return self._state.scheduled_backups / "state"
+        for label in _RECORD_FILES.keys() & labels:
+            return self._state.root / _RECORD_FILES[label].format(key=labels[label], name=name)
         return self._state.contents(kind) / name
 
     def _write_versions(self, function: str, versions: Mapping[str, Any]) -> None:

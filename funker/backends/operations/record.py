@@ -2,12 +2,8 @@
 
 from __future__ import annotations
 
-import json
-from dataclasses import asdict, dataclass, fields
-from typing import Literal, NamedTuple, Self
-
-#: Format version of the stored JSON. Increment it for changes that earlier releases would misread.
-FORMAT = 1
+from dataclasses import dataclass
+from typing import Literal, NamedTuple
 
 
 class Kind(NamedTuple):
@@ -98,18 +94,3 @@ class OperationRecord:
 
     def __str__(self) -> str:
         return f"{self.kind} by {self.holder} ({self.phase})"
-
-    def encode(self) -> bytes:
-        return json.dumps({"format": FORMAT, **asdict(self)}).encode()
-
-    @classmethod
-    def decode(cls, content: bytes, function: str, revision: int) -> Self:
-        """An unreadable record counts as held, for as long as it gets new revisions."""
-        unreadable = cls(function=function, id=f"{function}.{revision}", revision=revision)
-        try:
-            stored = json.loads(content) | {"function": function, "revision": revision}
-            types = {field.name: type(getattr(unreadable, field.name)) for field in fields(cls)}
-            record = cls(**{name: convert(stored[name]) for name, convert in types.items()})
-            return record if stored["format"] == FORMAT else unreadable
-        except ValueError, TypeError, KeyError:
-            return unreadable

@@ -13,8 +13,9 @@ import threading
 from dataclasses import replace
 from pathlib import Path
 
-from funker.backends.labelled_store import OPERATION_LABEL, LabelledStore, Revisions
+from funker.backends.labelled_store import OPERATION_LABEL, Item, LabelledStore
 from funker.backends.operations.record import ENDED, OperationRecord
+from funker.backends.records import Revisions, model_codec, revision_of
 
 #: How long a record lasts without a renewal. Longer than a leader election of the swarm.
 LEASE_S = 30.0
@@ -22,6 +23,15 @@ LEASE_S = 30.0
 ZOMBIE = "Z"
 #: The ids of the records that this process holds.
 own_ids: set[str] = set()
+
+
+def _unknown(item: Item) -> OperationRecord:
+    """An unreadable record counts as held, for as long as it gets new revisions."""
+    function, revision = item.labels[OPERATION_LABEL], revision_of(item)
+    return OperationRecord(function=function, id=f"{function}.{revision}", revision=revision)
+
+
+_RECORDS = Revisions(OPERATION_LABEL, ".funker-operation-", model_codec(OperationRecord), _unknown)
 
 
 class OperationStore:
@@ -36,22 +46,16 @@ class OperationStore:
 
     def read(self, function: str = "") -> dict[str, OperationRecord]:
         """Return the record of the function, or those of all functions, by name."""
-        records = [
-            OperationRecord.decode(item.content, item.labels[OPERATION_LABEL], int(number))
-            for item in self._store.items("config", OPERATION_LABEL, function)
-            if (number := item.name.rpartition("-")[2]).isdecimal()
-        ]
-        records.sort(key=lambda record: record.revision)
-        return {record.function: record for record in records}
+        return _RECORDS.all(self._store, function)
 
     def save(self, record: OperationRecord) -> bool:
         """Store the record's next revision. Return False if another writer was faster."""
         record = replace(record, revision=record.revision + 1)
-        return self._revisions(record).put(record.revision, record.encode())
+        return _RECORDS.save(self._store, record, record.function, record.revision)
 
     def remove(self, record: OperationRecord) -> None:
         """Remove the record, unless another writer has replaced it."""
-        self._revisions(record).remove_up_to(record.revision)
+        _RECORDS.remove_up_to(self._store, record.function, record.revision)
 
     def observe(self, now: float) -> dict[str, OperationRecord]:
         """Like `read`, but `expires` is 0 if the holder is gone. `now` is monotonic time."""
@@ -69,9 +73,6 @@ class OperationStore:
             is_gone = not record.expires or record.id in expired or _has_exited(record)
             records[name] = replace(record, expires=0.0 if is_gone else expiries[record.id])
         return records
-
-    def _revisions(self, record: OperationRecord) -> Revisions:
-        return Revisions(self._store, OPERATION_LABEL, record.function, ".funker-operation-")
 
 
 def this_process() -> str:

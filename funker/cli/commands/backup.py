@@ -272,11 +272,8 @@ def _restore_data(
 
 def _create_key(backend: BackupManager, path: Path) -> str:
     from funker.backup.encryption import create_key_file
-    from funker.backup.errors import BadKey
 
-    had_key = True
-    with contextlib.suppress(BadKey):
-        had_key = bool(backend.backup_key())
+    had_key = bool(backend.backup_key())
     public_key = create_key_file(path)
     backend.set_backup_key(public_key)
     output.note(f"Keep {path} on another machine: no backup can be restored without it.")

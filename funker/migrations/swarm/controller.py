@@ -1,19 +1,26 @@
-"""Records the router's key and the registry, which the first releases haven't stored."""
+"""Records the router's key and the options of `up`, which the first releases haven't stored."""
 
 from __future__ import annotations
 
 import os
 
+from funker.backends.controller_settings import CONTROLLER_SETTINGS, without_defaults
 from funker.backends.errors import MissingResource
 from funker.backends.labelled_store import Item
 from funker.backends.swarm.control_plane import saved_settings
 from funker.backends.swarm.engine.client import Engine
-from funker.backends.swarm.engine.objects import ContainerSpec, Node
+from funker.backends.swarm.engine.objects import ContainerSpec, Node, Service
 from funker.backends.swarm.images import buildx_for
 from funker.backends.swarm.services import components
+from funker.backends.swarm.services.components import BUILTIN_REGISTRY
 from funker.backends.swarm.services.function_keys import ROUTER_LABEL
 from funker.backends.swarm.services.network import STACK, STACK_LABEL
-from funker.backends.swarm.services.service_reader import container_of, variables_of
+from funker.backends.swarm.services.service_reader import (
+    constraints_of,
+    container_of,
+    desired_replicas,
+    variables_of,
+)
 from funker.backends.swarm.services.service_spec import CLIENT_SECRET
 from funker.backends.swarm.services.store import SwarmStore
 from funker.backends.swarm.temporary_service import run_on_nodes, secret_reference
@@ -25,6 +32,8 @@ from funker.protocol.key_files import CLIENT_FILE
 _PAIR_LABEL = "funker.keys"
 #: The field of the client key file that holds the router's public key.
 _PUBLIC_KEY_FIELD = "ROUTER_PUBLIC"
+#: The default placement constraints of those releases.
+_ANYWHERE = ("node.platform.os==linux", "node.role==manager")
 
 
 def old_keys(engine: Engine) -> list[Item]:
@@ -79,13 +88,43 @@ def _router_key(engine: Engine, client: Item, image: str) -> str:
     return public
 
 
-def store_registry(engine: Engine) -> None:
-    """Derive the registry from the image: FUNKER_REGISTRY is missing up to release 0.1.0-2."""
-    reconciler = components.services_by_component(engine).get("reconciler")
-    if reconciler is None or "FUNKER_REGISTRY" in variables_of(reconciler["Spec"]):
+def store_options(engine: Engine) -> None:
+    """Save the options of `funker up`, which only its services have up to release 0.2.0-1."""
+    services = components.services_by_component(engine)
+    variables = {
+        name: value
+        for service in services.values()
+        for name, value in variables_of(service["Spec"]).items()
+    }
+    is_later = "FUNKER_TRUSTED_PROXIES" in variables or saved_settings.options(engine) is not None
+    if is_later or not services:
         return
-    name, _, digest = str(container_of(reconciler)["Image"]).partition("@")
-    registry = name.removesuffix(f"/{controller_image.NAME}")
-    if digest and registry != name:
-        settings = saved_settings.load(engine).get("settings", {})
-        saved_settings.save(engine, {"settings": {**settings, "FUNKER_REGISTRY": registry}})
+    options = {name: variables[name] for name in variables.keys() & CONTROLLER_SETTINGS.keys()}
+    options.pop("FUNKER_STORE_FILE", None)  # `up` finds the secret
+    options["FUNKER_GATEWAYS"] = variables.get("FUNKER_ROUTERS", "")
+    for component, service in services.items():
+        options |= _options_of(component, service)
+    if "registry" in services and options.get("FUNKER_REGISTRY") in (None, BUILTIN_REGISTRY):
+        options |= {"FUNKER_REGISTRY": "", "FUNKER_WITH_REGISTRY": "1"}
+    saved_settings.save(engine, {"settings": without_defaults(options)})
+
+
+def _options_of(component: str, service: Service) -> dict[str, str]:
+    """Return the options that aren't in a component's variables."""
+    spec, port = service["Spec"], str(components.published_port(service) or "")
+    repository, _, digest = container_of(service)["Image"].partition("@")
+    placement = next((each for each in constraints_of(spec)[:1] if each not in _ANYWHERE), "")
+    match component:
+        case "gateway":
+            return {"FUNKER_HTTP": port}
+        case "router":
+            is_pinned = placement.startswith("node.id==") and not digest  # for its image
+            return {"FUNKER_PUBLISH": port, "FUNKER_PLACEMENT": "" if is_pinned else placement}
+        case "jobs" if components.keeps_jobs_in_database(spec):
+            count = desired_replicas(spec) or 1
+            replicas = str(count) if count > 1 else ""
+            return {"FUNKER_JOBS_PLACEMENT": placement, "FUNKER_JOBS_REPLICAS": replicas}
+        case "reconciler" if digest and "FUNKER_REGISTRY" not in variables_of(spec):
+            registry, _, name = repository.rpartition("/")  # up to release 0.1.0-2
+            return {"FUNKER_REGISTRY": registry if name == controller_image.NAME else ""}
+    return {}

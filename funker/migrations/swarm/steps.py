@@ -14,7 +14,7 @@ from funker.migrations.swarm import adopted, components, controller, functions, 
 
 STEPS = (
     Step(format=3, prepare=controller.label_keys),
-    Step(format=3, prepare=controller.store_registry),
+    Step(format=3, prepare=controller.store_options),
     Step(format=3, prepare=components.record_homes, finish=components.remove_old_places),
     Step(format=3, prepare=volumes.record_homes),
     Step(format=3, prepare=volumes.record_formerly_shared),

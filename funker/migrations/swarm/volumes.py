@@ -16,11 +16,11 @@ from pydantic import BaseModel, ValidationError
 
 from funker.backends.errors import Removed
 from funker.backends.swarm.backup import selection
-from funker.backends.swarm.control_plane import stack
+from funker.backends.swarm.control_plane import saved_settings
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Node, ServiceSpec
-from funker.backends.swarm.services import components, node_labels
-from funker.backends.swarm.services.adoption_records import RECORD_LABEL
+from funker.backends.swarm.services import node_labels
+from funker.backends.swarm.services.adoption_records import ADOPTIONS
 from funker.backends.swarm.services.components import is_adopted_service
 from funker.backends.swarm.services.exclusion_label import home_constraints, set_home_constraints
 from funker.backends.swarm.services.function_services import Services
@@ -171,11 +171,11 @@ def _labels(node: Node) -> Mapping[str, str]:
 def _nodes_of_sleeping_services(engine: Engine) -> dict[str, dict[str, str]]:
     """Return the ID and host name of the node with an adopted service's data, by service ID."""
     nodes = {}
-    for item in reversed(SwarmStore(engine).items("config", RECORD_LABEL)):
+    for item in reversed(SwarmStore(engine).items("config", ADOPTIONS.label)):
         with contextlib.suppress(ValueError, TypeError, KeyError):  # newer, or edited by hand
             record = json.loads(item.content)
             if record["node_id"]:
-                nodes[item.labels[RECORD_LABEL]] = {record["node_id"]: record["node_name"]}
+                nodes[item.labels[ADOPTIONS.label]] = {record["node_id"]: record["node_name"]}
     return nodes
 
 
@@ -199,7 +199,7 @@ def _homes(places: Mapping[str, str], nodes: Sequence[Node]) -> Iterator[Home]:
 
 def announce_backups(engine: Engine) -> None:
     """Say how much scheduled archives grow. They have no volumes up to release 0.4.0."""
-    settings = stack.previous_settings(engine, components.services(engine))
+    settings = saved_settings.options(engine) or {}
     found = selection.data_of(engine.api.services()) if settings.get("FUNKER_BACKUP") else []
     if names := [data.source for data in found if data.is_included]:
         sizes = Survey(engine).sizes().values()

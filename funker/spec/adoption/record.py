@@ -1,17 +1,13 @@
 """What Funker stores about an adopted service, because the swarm forgets it during sleep. Pure.
 
-A scale-down deletes the tasks, and each write replaces the previous spec. The stored form is a JSON
-object with the fields of `AdoptionRecord`, and `format`.
+A scale-down deletes the tasks, and each write replaces the previous spec.
 """
 
 from __future__ import annotations
 
-import contextlib
-import json
 from collections.abc import Mapping
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
-FORMAT = 1
 #: A start whose end no probe has seen is taken to last this long after the task runs. It is short,
 #: because files that are written until then never count as data.
 UNSEEN_START_S = 2.0
@@ -30,16 +26,8 @@ class AdoptionRecord(NamedTuple):
     #: A hash of the labels by which a Traefik may select it, as they were last seen.
     selectors: str = ""
 
-    def to_bytes(self) -> bytes:
-        return json.dumps({"format": FORMAT, **self._asdict()}).encode()
-
     @classmethod
-    def from_bytes(cls, content: bytes) -> AdoptionRecord:
-        """Return the known fields. Of a damaged or a later format, nothing counts as known."""
-        with contextlib.suppress(ValueError, TypeError, KeyError, AttributeError):
-            fields = json.loads(content)
-            if fields["format"] <= FORMAT:
-                started = {task: float(at) for task, at in fields.pop("started", {}).items()}
-                texts = {name: str(fields[name]) for name in cls._fields if name in fields}
-                return cls(**texts, started=started)
-        return cls()
+    def from_json(cls, fields: Mapping[str, Any]) -> AdoptionRecord:
+        texts = {name: str(fields[name]) for name in fields.keys() & {*cls._fields} - {"started"}}
+        started = {task: float(at) for task, at in fields.get("started", {}).items()}
+        return cls(**texts, started=started)

@@ -16,6 +16,8 @@ import pyrage
 import pytest
 
 from funker.backends.local.backup import files
+from funker.backends.local.store import FileStore
+from funker.backends.store_backend import RESTORE_MARKER
 from funker.backup import archive_format, writer
 from funker.backup.encryption import read_key_file
 from funker.backup.restore_state import RestoreMarker
@@ -158,7 +160,7 @@ def test_an_interrupted_restore_blocks_up_until_it_is_repeated(
     machine.down()
     (machine.root / files.STAGING).mkdir()
     machine.state.options.rename(machine.root / files.STAGING / "options.json")
-    files.write_marker(machine.state, RestoreMarker(archive=backup.sha256))
+    RESTORE_MARKER.put(FileStore(machine.state), RestoreMarker(archive=backup.sha256))
 
     assert "restore was interrupted" in run(machine, "up").stderr
     ok(machine, *backup.restore)

@@ -38,10 +38,9 @@ from funker.backends.swarm.control_plane import (
     readiness,
     rolling_update,
     saved_settings,
-    stack,
     stack_images,
 )
-from funker.backends.swarm.control_plane.job_store import diagnosis
+from funker.backends.swarm.control_plane.job_store import creation, diagnosis
 from funker.backends.swarm.control_plane.job_store.change import SwarmJobStores
 from funker.backends.swarm.control_plane.up import apply, checks, plan
 from funker.backends.swarm.services import components, log_rotation, placement
@@ -206,6 +205,7 @@ class SwarmController(Controller):
         yield Services, "remove", _noop
         yield builtin_registry, "up", self._add_registry
         yield SwarmJobStores, "give_home", lambda *_, **__: []
+        yield creation, "ensure_database", _noop
         yield component_homes, "assign", _noop
         yield apply, "_ensure_networks", lambda *_: ({}, [])
         yield SwarmJobStores, "run", _no_old_store
@@ -273,9 +273,6 @@ class SwarmController(Controller):
         return self.engine.names(), json.dumps(self.services)
 
     def down(self) -> None:
-        saved_settings.save(
-            self.engine, {"settings": stack.previous_settings(self.engine, self.services)}
-        )
         self.services = self._registry()
 
 

@@ -2,14 +2,14 @@
 
 import pytest
 
-from funker.backends.hold_store import HoldStore, collect_holds
-from funker.backends.labelled_store import HOLD_LABEL, StoreBackend
+from funker.backends.labelled_store import HOLD_LABEL
 from funker.backends.local.state import StateDirectory
 from funker.backends.local.store import FileStore
+from funker.backends.store_backend import StoreBackend, collect_holds
 from tests.unit.cli.fake_backend import MemoryStore
 
 
-class Store(StoreBackend, HoldStore):
+class Store(StoreBackend):
     pass
 
 

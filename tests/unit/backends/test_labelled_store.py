@@ -10,9 +10,10 @@ from typing import Any
 import pytest
 
 from funker.backends.errors import NameTaken
-from funker.backends.labelled_store import KeyStore, LabelledStore, StoreBackend, VersionStore
+from funker.backends.labelled_store import LabelledStore, VersionStore
 from funker.backends.local.state import StateDirectory
 from funker.backends.local.store import FileStore
+from funker.backends.store_backend import StoreBackend, stored_keys
 from funker.protocol.key_permissions import Key
 from funker.spec import FunctionSpec
 from funker.spec.versions import (
@@ -161,16 +162,16 @@ def test_versions_of_other_releases_stay_as_they_are(state: StateDirectory) -> N
 
 
 def test_a_key_is_stored_under_one_name_until_it_is_removed(store: LabelledStore) -> None:
-    keys = KeyStore(store)
+    backend = StoreBackend(store)
     ann, ben = Key("ann", "a" * 40, call=("add",)), Key("ben", "b" * 40, expires=1.5)
-    keys.add(ben)
-    keys.add(ann)
+    backend.add_key(ben)
+    backend.add_key(ann)
     with pytest.raises(NameTaken, match="a key ann already exists"):
-        keys.add(Key("ann", "c" * 40))
-    assert keys.all() == [ann, ben]
-    keys.remove("ann")
-    keys.remove("nobody")
-    assert keys.all() == [ben]
+        backend.add_key(Key("ann", "c" * 40))
+    assert backend.keys() == [ann, ben]
+    backend.remove_key("ann")
+    backend.remove_key("nobody")
+    assert backend.keys() == [ben]
 
 
 def test_keys_of_a_later_format_and_corrupt_keys_are_ignored(
@@ -182,4 +183,4 @@ def test_keys_of_a_later_format_and_corrupt_keys_are_ignored(
         fields = {**format_field, **key.to_json(), "name": name}
         (state.keys / f"{name}.json").write_text(json.dumps(fields, indent=2) + "\n")
     (state.keys / "broken.json").write_text("[")
-    assert KeyStore(FileStore(state)).all() == [key]
+    assert stored_keys(FileStore(state)) == [key]

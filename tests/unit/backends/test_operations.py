@@ -100,7 +100,7 @@ def test_no_record_expires_during_an_outage_of_the_store():
     assert is_alive(store, 0, 10 * LEASE_S)
 
 
-@pytest.mark.parametrize("content", [b"", b"[]", REMOTE.encode().replace(b": 1,", b": 2,", 1)])
+@pytest.mark.parametrize("content", [b"", b"[]", b'{"format": 2, "function": "a", "id": "b"}'])
 def test_an_unreadable_record_counts_as_held_until_it_expires(content):
     items = MemoryStore()
     items.put("config", "a.funker-operation-7", content, {OPERATION_LABEL: "a"})

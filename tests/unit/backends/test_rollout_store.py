@@ -8,10 +8,10 @@ from dataclasses import replace
 
 import pytest
 
-from funker.backends.labelled_store import ROLLOUT_LABEL, StoreBackend, VersionStore
+from funker.backends.labelled_store import ROLLOUT_LABEL, VersionStore
 from funker.backends.local.state import StateDirectory
 from funker.backends.local.store import FileStore
-from funker.backends.rollout_store import RolloutStore
+from funker.backends.store_backend import StoreBackend
 from funker.spec import FunctionSpec
 from funker.spec.access import Access
 from funker.spec.rollout import CallCount, RolloutRecord
@@ -29,7 +29,7 @@ CANARY = RolloutRecord(
 )
 
 
-class Store(StoreBackend, RolloutStore):
+class Store(StoreBackend):
     pass
 
 
@@ -64,8 +64,9 @@ def test_a_record_of_a_later_release_is_replaced(items):
     content = json.dumps(CANARY.to_json() | {"format": 2, "revision": 7}).encode()
     items.put("config", "add.funker-canary-7", content, {ROLLOUT_LABEL: "add"})
     store = Store(items)
-    assert store.rollouts() == []
-    assert [store.save_rollout(CANARY)] == store.rollouts()
+    (unknown,) = store.rollouts()
+    assert (unknown.phase, unknown.is_canary) == ("ended", True)
+    assert [store.save_rollout(replace(CANARY, revision=unknown.revision))] == store.rollouts()
 
 
 def test_a_rejection_that_is_repeated_stores_its_versions_once(items):

@@ -17,7 +17,7 @@ import pytest
 from pyrage.x25519 import Identity
 
 from funker import __version__
-from funker.backup import stored_key, writer
+from funker.backup import writer
 from funker.backup.archive_file import open_file, replacing
 from funker.backup.archive_format import Summary
 from funker.backup.encryption import create_key_file, parse_public_key, read_key_file
@@ -316,12 +316,6 @@ def test_a_pipe_is_refused_as_an_archive_instead_of_blocking(tmp_path):
 def test_an_invalid_manifest_is_refused(fields):
     with pytest.raises(BadArchive, match=r"its manifest\.json is invalid"):
         open_archive(handmade_archive(**fields))
-
-
-@pytest.mark.parametrize("stored", [b"", b'{"format": 2, "public_key": "age1"}'])
-def test_a_stored_key_that_is_damaged_or_from_a_later_release_is_refused(stored):
-    with pytest.raises(BadKey, match="invalid, or from a later release"):
-        stored_key.decode(stored)
 
 
 @pytest.mark.parametrize("files", [{}, {"jobs.db": b"not a database" * 100}])

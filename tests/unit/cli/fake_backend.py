@@ -15,10 +15,9 @@ from funker import __version__
 from funker.backends import deployment
 from funker.backends.deployment import RolloutPlan, with_replicas
 from funker.backends.errors import BackendError, NoController, NoPolicy
-from funker.backends.hold_store import HoldStore
 from funker.backends.installation_format import FORMAT
 from funker.backends.interfaces.connections import Controller, Transport
-from funker.backends.labelled_store import Item, StoreBackend
+from funker.backends.labelled_store import Item
 from funker.backends.models import (
     DeployedFunction,
     Deployment,
@@ -28,7 +27,7 @@ from funker.backends.models import (
     SecretChange,
 )
 from funker.backends.operations.manager import Operations
-from funker.backends.rollout_store import RolloutStore
+from funker.backends.store_backend import StoreBackend
 from funker.client.call_encoding import encode_value
 from funker.client.transport.base import invoke
 from funker.jobs.dashboard.overview import Snapshot
@@ -64,7 +63,7 @@ ID = "0123456789abcdef0123456789abcdef"
 OTHER_ID = "0123456789ab00000000000000000000"
 
 
-class FakeBackend(StoreBackend, RolloutStore, HoldStore):
+class FakeBackend(StoreBackend):
     """A `Backend` in memory. Tests can read what commands have changed."""
 
     name = "memory"

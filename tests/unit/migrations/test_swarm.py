@@ -13,7 +13,7 @@ from funker.backends.installation_format import FORMAT, OtherFormat
 from funker.backends.labelled_store import CONTENT_LABEL, DIGEST_LABEL, NUMBER_LABEL, VERSION_LABEL
 from funker.backends.swarm import function_secrets
 from funker.backends.swarm.backend import Swarm
-from funker.backends.swarm.control_plane import saved_settings, stack
+from funker.backends.swarm.control_plane import saved_settings
 from funker.backends.swarm.fleet import SwarmFleet
 from funker.backends.swarm.services import components
 from funker.backends.swarm.services.network import STACK_LABEL
@@ -21,6 +21,7 @@ from funker.backends.swarm.services.service_settings import SwarmContext
 from funker.backends.swarm.services.service_spec import service_spec
 from funker.backends.swarm.services.store import SwarmStore
 from funker.migrations import defaults
+from funker.migrations.swarm import controller
 from funker.migrations.swarm.steps import SwarmMigration
 from funker.spec import FunctionSpec, canary
 from funker.spec.labels import write_all_policies, write_policies
@@ -189,13 +190,53 @@ def test_an_unused_swarm_needs_no_step():
         assert not swarm.configs
 
 
-def test_the_registry_of_a_controller_without_that_variable_is_kept(swarm):
+def add_component(swarm, name, port=0, *, image="sha256:1", at="node.role==manager", **variables):
     container = {
-        "Image": "registry.test/team/funker-controller@sha256:" + "a" * 64,
-        "Labels": {components.COMPONENT_LABEL: "reconciler"},
+        "Image": image,
+        "Labels": {components.COMPONENT_LABEL: name},
+        "Env": [*map("=".join, variables.items())],
+        "Mounts": [{"Type": "volume", "Source": f"funker_{name}", "Target": "/data"}],
     }
-    template, mode = {"ContainerSpec": container}, {"Replicated": {"Replicas": 1}}
-    swarm.add({"Name": "funker_reconciler", "TaskTemplate": template, "Mode": mode})
+    spec = {
+        "Name": f"funker_{name}",
+        "TaskTemplate": {"ContainerSpec": container, "Placement": {"Constraints": [at]}},
+        "Mode": {"Replicated": {"Replicas": 2}},
+        "EndpointSpec": {"Ports": [{"PublishedPort": port}] if port else []},
+    }
+    swarm.add(spec)
+
+
+@pytest.mark.parametrize(
+    ("constraint", "placement"),
+    [("node.labels.a==b", {"FUNKER_PLACEMENT": "node.labels.a==b"}), ("node.id==abc", {})],
+)
+def test_the_options_of_a_release_that_saved_none_are_kept(swarm, constraint, placement):
+    add_component(swarm, "router", 5571, at=constraint, FUNKER_ROUTERS="2", FUNKER_LOG="json")
+    add_component(swarm, "gateway", 80, FUNKER_HTTP_TRACEBACKS="")
+    add_component(swarm, "reconciler", FUNKER_REGISTRY=components.BUILTIN_REGISTRY)
+    add_component(swarm, "registry")
+    add_component(swarm, "jobs", at="node.hostname==a", FUNKER_STORE_FILE="/store")
+    controller.store_options(swarm.engine)
+    assert saved_settings.options(swarm.engine) == placement | {
+        "FUNKER_PUBLISH": "5571",
+        "FUNKER_GATEWAYS": "2",
+        "FUNKER_LOG": "json",
+        "FUNKER_HTTP": "80",
+        "FUNKER_WITH_REGISTRY": "1",
+        "FUNKER_JOBS_PLACEMENT": "node.hostname==a",
+        "FUNKER_JOBS_REPLICAS": "2",
+    }
+
+
+def test_no_options_are_guessed_for_the_stack_of_a_later_release(swarm):
+    add_component(swarm, "gateway", 80, FUNKER_TRUSTED_PROXIES="")
+    controller.store_options(swarm.engine)
+    assert saved_settings.options(swarm.engine) is None
+
+
+def test_the_registry_of_a_controller_without_that_variable_is_kept(swarm):
+    image = "registry.test/team/funker-controller@sha256:" + "a" * 64
+    add_component(swarm, "reconciler", image=image)
     SwarmMigration(swarm.engine).prepare()
-    settings = stack.previous_settings(swarm.engine, components.services(swarm.engine))
+    settings = saved_settings.options(swarm.engine)
     assert settings["FUNKER_REGISTRY"] == "registry.test/team"

@@ -12,12 +12,16 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from funker.backends.errors import NoController
-from funker.backends.labelled_store import VERSION_LABEL, KeyStore
+from funker.backends.labelled_store import VERSION_LABEL
 from funker.backends.local.backup import files, volumes
 from funker.backends.local.builder.snapshot import referenced_snapshots
 from funker.backends.local.control_plane import saved_settings
 from funker.backends.local.state import StateDirectory
 from funker.backends.local.store import FileStore
+from funker.backends.store_backend import (
+    RESTORE_MARKER,
+    stored_keys,
+)
 from funker.backup.archive_format import Summary
 from funker.backup.job_snapshot import count_jobs, has_store, job_snapshot
 from funker.backup.restore_state import require_complete
@@ -28,7 +32,7 @@ from funker.progress_log import report_progress
 
 def export(state: StateDirectory, archive: ArchiveWriter) -> Summary:
     """Raises `BackupError`, `StateUnusable`, or `NoController` if there is nothing to back up."""
-    require_complete(files.read_marker(state))
+    require_complete(RESTORE_MARKER.get(FileStore(state)))
     if not state.router_key.exists():
         raise NoController(
             f"there is nothing to back up: no controller has run in {state.root}",
@@ -128,7 +132,7 @@ def _count(state: StateDirectory) -> dict[str, int]:
     return {
         "functions": len(state.stored()),
         "versions": len(store.items("config", VERSION_LABEL)),
-        "keys": sum(not key.for_others for key in KeyStore(store).all()),
+        "keys": sum(not key.for_others for key in stored_keys(store)),
         "secrets": len(list(state.contents("secret").glob("[!.]*"))),
     }
 

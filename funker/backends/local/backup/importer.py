@@ -9,7 +9,6 @@ from __future__ import annotations
 import contextlib
 import os
 import re
-import secrets
 import sqlite3
 import time
 from collections.abc import Iterable
@@ -18,13 +17,17 @@ from pathlib import Path
 
 from funker.backends.errors import NoController
 from funker.backends.installation_format import FIRST_FORMAT
-from funker.backends.labelled_store import ALERTS_LABEL, KeyStore
 from funker.backends.local import agent_api
 from funker.backends.local.backup import files, volumes
 from funker.backends.local.control_plane import saved_settings
 from funker.backends.local.process import remove_tree
 from funker.backends.local.state import StateDirectory
 from funker.backends.local.store import FileStore
+from funker.backends.store_backend import (
+    ALERTS,
+    RESTORE_MARKER,
+    stored_keys,
+)
 from funker.backup.errors import BadArchive
 from funker.backup.job_snapshot import count_jobs, has_store
 from funker.backup.reader import Archive, Member
@@ -46,7 +49,8 @@ def import_archive(state: StateDirectory, archive: Archive) -> None:
     with state.translate_errors():
         existing = _existing(state)
     hint = _CLEANUP_HINT.format(state.root)
-    if not needs_import(files.read_marker(state), digest, existing=existing, cleanup_hint=hint):
+    store = FileStore(state)
+    if not needs_import(RESTORE_MARKER.get(store), digest, existing=existing, cleanup_hint=hint):
         return
     report_progress(f"restoring {state.root}")
     state.create()
@@ -58,10 +62,10 @@ def import_archive(state: StateDirectory, archive: Archive) -> None:
             with archive.members() as members:
                 _extract((each for each in members if not is_volume(each)), staged.root)
             _adapt(staged, state)
-            files.write_marker(state, RestoreMarker(archive=digest))
+            RESTORE_MARKER.put(store, RestoreMarker(archive=digest))
             _move_into_place(staged, state)
             _restore_volumes(state, archive)
-            files.write_marker(state, RestoreMarker(archive=digest, is_imported=True))
+            RESTORE_MARKER.put(store, RestoreMarker(archive=digest, is_imported=True))
         finally:
             remove_tree(staged.root)
             lock.truncate(0)
@@ -82,7 +86,7 @@ def _restore_volumes(state: StateDirectory, archive: Archive) -> None:
 
 def _existing(state: StateDirectory) -> list[str]:
     """Describe what a restore would overwrite, apart from a stopped controller's own keys."""
-    keys = KeyStore(FileStore(state)).all()
+    keys = stored_keys(FileStore(state))
     existing = [
         *(f"the function {name}" for name in state.stored()),
         *(f"the key {key.name}" for key in keys if not key.for_others),
@@ -144,12 +148,8 @@ def _adapt(staged: StateDirectory, state: StateDirectory) -> None:
     if directory := settings.get("FUNKER_CERTIFICATES"):
         settings["FUNKER_CERTIFICATES"] = str(state.certificates / Path(directory).name)
     saved_settings.write(staged, replace(options, settings=settings))
-    store = FileStore(staged)
-    for item in store.items("config", ALERTS_LABEL)[:1]:
-        content = stored_state.restored(item.content, time.time())
-        store.replace(
-            "config", f"funker-alerts-{secrets.token_hex(4)}", content, ALERTS_LABEL, "true"
-        )
+    if alerts := ALERTS.get(FileStore(staged)):
+        ALERTS.put(FileStore(staged), stored_state.restored(alerts, time.time()))
 
 
 def _move_into_place(staged: StateDirectory, state: StateDirectory) -> None:

@@ -38,17 +38,15 @@ from funker.backends.swarm.adopted.versions import template_hash
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import ImageConfig, Service, ServiceSpec, Task
 from funker.backends.swarm.services.adoption_records import (
-    OWNERSHIP_LABEL,
-    RECORD_LABEL,
-    load_records,
-    remove_records,
-    save_record,
+    ADOPTIONS,
+    OWNERSHIPS,
 )
 from funker.backends.swarm.services.components import component_of, is_adoptable, is_adopted_service
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.ownership import Ownership, follow
 from funker.backends.swarm.services.references import image_config
 from funker.backends.swarm.services.service_reader import desired_replicas, labels_of
+from funker.backends.swarm.services.store import SwarmStore
 from funker.backends.swarm.volumes.keeper import STARTING, Keeper, needs_keeper
 from funker.protocol.upstreams import HealthCheck, ReportedTraefik
 from funker.spec.adoption.labels import ADOPTING_LABELS
@@ -178,7 +176,7 @@ class AdoptedFleet:
         service = self._observed[name].service
         match action:
             case AdoptionRecord():
-                save_record(self._engine, service["ID"], action)
+                ADOPTIONS.put(SwarmStore(self._engine), action, service["ID"])
                 self._records[service["ID"]] = action
             case InspectionRequest():
                 self._inspector.request(name, action)
@@ -199,7 +197,7 @@ class AdoptedFleet:
         is_needed = previous_layout is None or previous_layout.ownerships or self._is_in_use
         if not (is_needed or self._has_labelled_service()):
             return
-        records = load_records(self._engine)
+        records = ADOPTIONS.all(SwarmStore(self._engine))
         listing = list_swarm(self._engine, previous_layout)
         if self._keep_up_with_owners(listing):  # the autoscaler must not see half of a rollback
             listing = list_swarm(self._engine, listing.layout)
@@ -251,7 +249,8 @@ class AdoptedFleet:
             for name, service in services.items()
             if name in self._observed or not counts[name]
         }
-        remove_records(self._engine, RECORD_LABEL, records.keys() - needed)
+        for id in records.keys() - needed:
+            ADOPTIONS.remove(SwarmStore(self._engine), id)
         self._poll_traefiks_at = now
 
     def _keep_up_with_owners(self, listing: SwarmListing) -> bool:
@@ -272,7 +271,8 @@ class AdoptedFleet:
                         has_written |= owners.keep_up(self._engine, service)
             except BackendError as error:
                 self._owner_errors[name] = error.message
-        remove_records(self._engine, OWNERSHIP_LABEL, outdated)
+        for id in outdated:
+            OWNERSHIPS.remove(SwarmStore(self._engine), id)
         return has_written
 
     def _read_docker_check(self, observed: _Observed) -> None:

@@ -13,7 +13,7 @@ from funker.backends.swarm.adopted.reader import SwarmLayout, describe
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import ImageConfig, Service
 from funker.backends.swarm.services import placement
-from funker.backends.swarm.services.adoption_records import load_records
+from funker.backends.swarm.services.adoption_records import ADOPTIONS
 from funker.backends.swarm.services.components import is_adoptable
 from funker.backends.swarm.services.network import STACK_LABEL
 from funker.backends.swarm.services.references import image_config
@@ -23,6 +23,7 @@ from funker.backends.swarm.services.service_reader import (
     labels_of,
     unix_time,
 )
+from funker.backends.swarm.services.store import SwarmStore
 from funker.backends.swarm.services.tasks import state_of
 from funker.spec.adoption.inventory import Inventory, InventoryItem, selects_node
 from funker.spec.adoption.labels import read_labels
@@ -54,7 +55,7 @@ def _check_containers(
         return {}
     node_id = engine.api.info()["Swarm"]["NodeID"]
     tasks = list_tasks(engine, services, layout)
-    records = load_records(engine)
+    records = ADOPTIONS.all(SwarmStore(engine))
     checks = {}
     for service in services:
         started = records.get(service["ID"], AdoptionRecord()).started

@@ -7,5 +7,4 @@ relocation   adapts services and settings to the new swarm's nodes and images (p
 selection    which volumes belong to a backup, and from which node (pure)
 volumes      fills volumes on this node
 image_files  saves and loads images that exist on this node only
-records      the public key for backups, and the marker of an unfinished restore
 """

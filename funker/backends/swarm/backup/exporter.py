@@ -9,17 +9,19 @@ import contextlib
 from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
-from funker.backends.controller_settings import without_defaults
 from funker.backends.errors import NoController
 from funker.backends.installation_format import FIRST_FORMAT
-from funker.backends.labelled_store import HOLD_LABEL, OPERATION_LABEL, ROLLOUT_LABEL, KeyStore
-from funker.backends.swarm.backup import image_files, records, selection, swarm_state
+from funker.backends.labelled_store import HOLD_LABEL, OPERATION_LABEL, ROLLOUT_LABEL
+from funker.backends.store_backend import (
+    RESTORE_MARKER,
+    stored_keys,
+)
+from funker.backends.swarm.backup import image_files, selection, swarm_state
 from funker.backends.swarm.backup.swarm_state import SwarmState
 from funker.backends.swarm.control_plane import (
-    current_settings,
+    gateway_changes,
     saved_settings,
     secrets,
-    stack,
 )
 from funker.backends.swarm.control_plane.up import kept_image
 from funker.backends.swarm.copier import program
@@ -27,7 +29,7 @@ from funker.backends.swarm.copier.client import Copier, File
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service
 from funker.backends.swarm.services import components
-from funker.backends.swarm.services.adoption_records import OWNERSHIP_LABEL, RECORD_LABEL
+from funker.backends.swarm.services.adoption_records import ADOPTIONS, OWNERSHIPS
 from funker.backends.swarm.services.availability import require_active
 from funker.backends.swarm.services.network import NETWORK, STACK
 from funker.backends.swarm.services.placement import hostname
@@ -56,14 +58,14 @@ _NETWORK_FIELDS = ("Name", "Driver", "Attachable", "Internal", "Labels", "Option
 #: The labels of configs that describe only this swarm.
 _TRANSIENT_LABELS = {
     saved_settings.LABEL,
-    sleep_memory.LABEL,
-    records.MARKER_LABEL,
+    sleep_memory.FIGURES.label,
+    RESTORE_MARKER.label,
     ROLLOUT_LABEL,
     HOLD_LABEL,
     MOVE_LABEL,
     OPERATION_LABEL,
-    OWNERSHIP_LABEL,
-    RECORD_LABEL,
+    OWNERSHIPS.label,
+    ADOPTIONS.label,
 }
 
 
@@ -76,7 +78,7 @@ def export(
     """
     engine.require_manager()
     require_active(engine)
-    require_complete(records.read_marker(engine))
+    require_complete(RESTORE_MARKER.get(SwarmStore(engine)))
     with engine.errors():
         services: list[Service] = engine.api.services()
         controller = components.services_by_component(engine)
@@ -89,7 +91,10 @@ def export(
         configs = _configs(engine, functions)
         versions = list(swarm_state.version_specs(configs))
         secret_objects = _secrets(engine, [*functions, *controller.values()], versions)
-        settings = without_defaults(stack.previous_settings(engine, controller.values()))
+        options = saved_settings.options(engine)
+        settings = dict(options or {})
+        if options is None and "registry" in controller:  # or no function would get its image
+            settings["FUNKER_WITH_REGISTRY"] = "1"
         references = _images(functions, versions)
         running_images = {
             component: container_of(service)["Image"] for component, service in controller.items()
@@ -113,7 +118,7 @@ def export(
             images=images.names,
             volumes=list(owned),
             volume_names={component: data.source for component, data in owned.items()},
-            gateway=dict(current_settings.operator_changes(gateway["Spec"])) if gateway else None,
+            gateway=dict(gateway_changes.operator_changes(gateway["Spec"])) if gateway else None,
             controller_image=own_image if "@" in running_images["anchor"] else None,
         )
         archive.expect(images.size)
@@ -137,13 +142,15 @@ def export(
     contents = {
         "functions": len(functions),
         "versions": len(versions),
-        "keys": sum(not key.for_others for key in KeyStore(SwarmStore(engine)).all()),
+        "keys": sum(not key.for_others for key in stored_keys(SwarmStore(engine))),
         "secrets": sum(not _is_generated(spec) for spec in state.secrets),
         **({} if "jobs" in owned and not saved.has(owned["jobs"].source) else counts),
         "images": len(included),
     }
     missing = {name for image in references.keys() - included for name in references[image]}
     omitted = [*selection.omitted(data, homes), *_omitted(services, state, missing)]
+    if options is None:
+        omitted.append("the controller's options, because `docker stack deploy` has set them")
     if own_image and not state.controller_image:
         omitted.append(f"the controller's image {own_image['name']}: a restore needs `--image`")
     return saved.summary(contents, omitted)

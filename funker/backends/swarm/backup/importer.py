@@ -15,8 +15,11 @@ from typing import Any, cast
 import docker.auth
 
 from funker.backends.controller_config import parse_config
-from funker.backends.labelled_store import KeyStore
-from funker.backends.swarm.backup import image_files, records, swarm_state, volumes
+from funker.backends.store_backend import (
+    RESTORE_MARKER,
+    stored_keys,
+)
+from funker.backends.swarm.backup import image_files, swarm_state, volumes
 from funker.backends.swarm.backup.relocation import Relocation
 from funker.backends.swarm.backup.swarm_state import SwarmState
 from funker.backends.swarm.control_plane import builtin_registry, component_homes, saved_settings
@@ -61,7 +64,7 @@ def import_archive(engine: Engine, archive: Archive, overrides: Mapping[str, str
     digest = archive.info.sha256
     with engine.errors(), archive.members() as members:
         state = _read_state(members).without(archive.info.summary.failed)
-        marker = records.read_marker(engine)
+        marker = RESTORE_MARKER.get(SwarmStore(engine))
         existing = _existing(engine, state)
         if not needs_import(marker, digest, existing=existing, cleanup_hint=_CLEANUP_HINT):
             return []
@@ -74,7 +77,7 @@ def import_archive(engine: Engine, archive: Archive, overrides: Mapping[str, str
             parse_subnet(subnet)
         warnings = [] if marker else _kept_objects(engine, state)
 
-        records.write_marker(engine, RestoreMarker(archive=digest))
+        RESTORE_MARKER.put(SwarmStore(engine), RestoreMarker(archive=digest))
         for node in engine.api.nodes():  # on a reused swarm, no reconciler has verified the labels
             node_images.keep_only(engine, node, [])
         networks = [cast(Network, network) for network in state.networks.values()]
@@ -97,7 +100,7 @@ def import_archive(engine: Engine, archive: Archive, overrides: Mapping[str, str
             config = parse_config("swarm", saved=settings, environ=os.environ, overrides=overrides)
             builtin_registry.up(engine, ImageProvider(engine, config, components.services(engine)))
         _create_services(engine, state, relocation)
-        records.write_marker(engine, RestoreMarker(archive=digest, is_imported=True))
+        RESTORE_MARKER.put(SwarmStore(engine), RestoreMarker(archive=digest, is_imported=True))
     return [*warnings, *relocation.warnings]
 
 
@@ -134,7 +137,7 @@ def _existing(engine: Engine, state: SwarmState) -> list[str]:
             or components.component_of(service)
             or service["Spec"]["Name"] in service_names
         ),
-        *(f"the key {key.name}" for key in KeyStore(SwarmStore(engine)).all()),
+        *(f"the key {key.name}" for key in stored_keys(SwarmStore(engine))),
         *(
             f"the secret {secret['Spec']['Name']}"
             for secret in api.secrets()

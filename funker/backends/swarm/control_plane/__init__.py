@@ -1,10 +1,10 @@
 """The control plane on a swarm: `funker up`, `funker down` and the controller's keys.
 
 up                 `funker up`: its plan, and the steps that apply it
-stack              removes the `funker` stack, and reads its settings
+stack              removes the `funker` stack
 stack_images       provides the stack's images, or only looks them up for a dry run
 compose            converts compose.yaml to service specs
-current_settings   recovers the settings of `funker up` from the running services
+gateway_changes    keeps what an operator has changed in the gateway's service
 saved_settings     settings that outlive the services
 service_writer     diffs services against their new specs, and checks that ports are free
 rolling_update     creates and updates the services in order, and rolls back on failure

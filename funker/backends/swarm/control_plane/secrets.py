@@ -14,7 +14,8 @@ from collections.abc import Mapping
 from secrets import token_hex
 
 from funker.backends.errors import MissingResource, NameTaken
-from funker.backends.labelled_store import Item, KeyStore
+from funker.backends.labelled_store import Item
+from funker.backends.store_backend import KEYS, StoreBackend, stored_keys
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.services import function_keys
 from funker.backends.swarm.services.function_keys import ROUTER_LABEL
@@ -130,7 +131,7 @@ def dependents(engine: Engine) -> list[str]:
                 for secret in container_of(service).get("Secrets") or []
             )
         }
-    keys = {f"the key {key.name}" for key in _keys(engine).all() if not key.for_others}
+    keys = {f"the key {key.name}" for key in stored_keys(SwarmStore(engine)) if not key.for_others}
     return sorted(services | keys)
 
 
@@ -139,7 +140,7 @@ def remove(engine: Engine) -> list[str]:
     existing = _all(engine)
     for item in existing.values():
         SwarmStore(engine).remove(item)
-    _keys(engine).remove(GATEWAY)
+    KEYS.remove(SwarmStore(engine), GATEWAY)
     return [f"removed the secret {name}" for name in existing]
 
 
@@ -159,22 +160,21 @@ def _ensure_gateway(engine: Engine, router_public_key: str) -> list[str]:
     """Create the gateway's key, or replace one that was issued for a different router key."""
     lines = []
     store = SwarmStore(engine)
-    keys = _keys(engine)
     secret = _named(engine, GATEWAY_SECRET).get(GATEWAY_SECRET)
     if secret is None or secret.labels.get(ROUTER_LABEL) != router_public_key:
         report_progress(f"creating the secret {GATEWAY_SECRET}")
         if secret is not None:
             store.remove(secret)
-            keys.remove(GATEWAY)
+            KEYS.remove(store, GATEWAY)
         file = make_client_key(router_public_key)
         labels = {ROUTER_LABEL: router_public_key, KEY_LABEL: parse(file)["CLIENT_PUBLIC"]}
         store.put("secret", GATEWAY_SECRET, file.encode(), labels)
         lines.append(f"created the secret {GATEWAY_SECRET}")
         secret = _named(engine, GATEWAY_SECRET)[GATEWAY_SECRET]
     public = secret.labels[KEY_LABEL]
-    if not any(key.public == public for key in keys.all()):
+    if not any(key.public == public for key in stored_keys(store)):
         with contextlib.suppress(NameTaken):  # another `funker up` has just added the key
-            keys.add(gateway_key(public))
+            StoreBackend(store).add_key(gateway_key(public))
     return lines
 
 
@@ -184,10 +184,6 @@ def _ensure_secret(engine: Engine, name: str, content: str) -> list[str]:
     report_progress(f"creating the secret {name}")
     SwarmStore(engine).put("secret", name, content.encode(), {})
     return [f"created the secret {name}"]
-
-
-def _keys(engine: Engine) -> KeyStore:
-    return KeyStore(SwarmStore(engine))
 
 
 def _pair(engine: Engine) -> dict[str, Item]:

@@ -6,7 +6,7 @@ import copy
 from collections.abc import Collection, Iterable, Sequence
 
 from funker.backends.errors import ControllerFailed, NameTaken
-from funker.backends.swarm.control_plane import current_settings
+from funker.backends.swarm.control_plane import gateway_changes
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service, ServiceSpec, Task
 from funker.backends.swarm.services import components
@@ -40,7 +40,7 @@ def plan_change(service: Service, desired_spec: ServiceSpec) -> tuple[ServiceSpe
     """Return the spec to write, and a summary of its changes, which is empty if there are none."""
     current = service["Spec"]
     if components.component_of(service) == "gateway":
-        desired_spec = current_settings.with_operator_changes(desired_spec, current)
+        desired_spec = gateway_changes.with_operator_changes(desired_spec, current)
     if variable := _COUNT_VARIABLES.get(components.component_of(service)):
         desired_spec = _scaled_without_restart(desired_spec, current, variable)
     return desired_spec, "" if specs_equal(desired_spec, current) else _difference(
@@ -60,7 +60,6 @@ def _scaled_without_restart(
     if old in ("1", new):
         return desired_spec
     spec = copy.deepcopy(desired_spec)
-    spec["Labels"] = {**spec["Labels"], current_settings.GATEWAYS_LABEL: new}
     variables = {**variables_of(spec), variable: old}
     spec["TaskTemplate"]["ContainerSpec"]["Env"] = [*map("=".join, variables.items())]
     return spec if specs_equal(spec["TaskTemplate"], current["TaskTemplate"]) else desired_spec

@@ -1,34 +1,28 @@
-"""Removes the `funker` stack for `funker down`, and reads its settings and its client key."""
+"""Removes the `funker` stack for `funker down`, and reads its client key."""
 
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 
 import docker.errors
 
 from funker import packaged
-from funker.backends.controller_settings import (
-    without_defaults,
-)
 from funker.backends.swarm import node_exclusion, pruning_job
 from funker.backends.swarm.adopted.hand_back import handed_back
 from funker.backends.swarm.control_plane import (
     backup_service,
     builtin_registry,
     compose,
-    current_settings,
     mtu_change,
     node_affinity,
     proxy_networks,
-    saved_settings,
     secrets,
 )
 from funker.backends.swarm.control_plane.job_store import helper as job_store_helper
 from funker.backends.swarm.copier.client import Copier
 from funker.backends.swarm.engine.client import Engine
-from funker.backends.swarm.engine.objects import Service
 from funker.backends.swarm.services import components
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import (
@@ -80,10 +74,6 @@ def down(engine: Engine) -> list[str]:
         service for service in all_services if not (registry_users and service in registry)
     ]
     names = [service["Spec"]["Name"] for service in to_remove]
-    if names:
-        saved_settings.save(
-            engine, {"settings": without_defaults(previous_settings(engine, all_services))}
-        )
     has_proxy_network = any(proxy_networks.ids_in(service["Spec"]) for service in to_remove)
     with (
         handed_back(engine, existing, has_proxy_network=has_proxy_network) as adopted_lines,
@@ -102,7 +92,7 @@ def down(engine: Engine) -> list[str]:
     with engine.errors():
         pruning_job.remove(engine)
         node_jobs.remove(engine)
-        sleep_memory.remove(SwarmStore(engine))
+        sleep_memory.FIGURES.remove(SwarmStore(engine))
         backup_service.stop(engine)
         Copier(engine, MANUAL_BACKUP).close()
         job_store_helper.remove_leftover(engine)
@@ -142,12 +132,6 @@ def client_key(engine: Engine) -> str:
     text = components.run_in_anchor(engine, "cat", CLIENT_FILE).decode()
     address = components.address(engine, "router")
     return text + (f"ROUTER_ADDRESS={address}\n" if address else "")
-
-
-def previous_settings(engine: Engine, services: Iterable[Service]) -> dict[str, str]:
-    """Return the saved settings, overridden by those of the running services."""
-    stored = saved_settings.load(engine).get("settings", {})
-    return {**stored, **current_settings.read_settings(services)}
 
 
 # -- removal ---------------------------------------------------------------------------------

@@ -1,18 +1,15 @@
 """Stores the records of each adopted service in configs, whose labels have the service's ID.
 
-Only the reconciler writes an `AdoptionRecord`. Commands also write an `Ownership`, so its config's
-name has the revision, and the swarm refuses a second config of that name.
+Only the reconciler writes an `AdoptionRecord`, but commands also write an `Ownership`. Of an
+unreadable record, nothing counts as known.
 """
 
 from __future__ import annotations
 
-import contextlib
-import secrets
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 
-from pydantic import ValidationError
-
-from funker.backends.errors import BackendError, NameTaken
+from funker.backends.errors import BackendError
+from funker.backends.records import Records, Revisions, json_codec, model_codec, revision_of
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service, ServiceSpec
 from funker.backends.swarm.services.components import is_adopted_service
@@ -21,50 +18,28 @@ from funker.backends.swarm.services.service_reader import desired_replicas
 from funker.backends.swarm.services.store import SwarmStore
 from funker.spec.adoption.record import AdoptionRecord
 
-RECORD_LABEL = "funker.adopted"
-OWNERSHIP_LABEL = "funker.adopted-owner"
-
-
-def load_records(engine: Engine) -> dict[str, AdoptionRecord]:
-    """Return the records by service ID."""
-    oldest_first = reversed(SwarmStore(engine).items("config", RECORD_LABEL))
-    return {
-        item.labels[RECORD_LABEL]: AdoptionRecord.from_bytes(item.content) for item in oldest_first
-    }
-
-
-def save_record(engine: Engine, service_id: str, record: AdoptionRecord) -> None:
-    name = f"funker-adopted-{service_id}-{secrets.token_hex(4)}"
-    SwarmStore(engine).replace("config", name, record.to_bytes(), RECORD_LABEL, service_id)
-
-
-def remove_records(engine: Engine, label: str, service_ids: Iterable[str]) -> None:
-    store = SwarmStore(engine)
-    for id in service_ids:
-        for item in store.items("config", label, id):
-            store.remove(item)
+ADOPTIONS = Records(
+    "funker.adopted",
+    ".funker-adopted-",
+    json_codec(AdoptionRecord._asdict, AdoptionRecord.from_json),
+    lambda _: AdoptionRecord(),
+)
+OWNERSHIPS = Revisions(
+    "funker.adopted-owner",
+    ".funker-owner-",
+    model_codec(Ownership),
+    lambda item: Ownership(revision=revision_of(item)),
+)
 
 
 def load_ownerships(engine: Engine, service_id: str = "") -> dict[str, Ownership]:
-    """Return the stored states by service ID. Of an unreadable one, nothing counts as known."""
-    ownerships: dict[str, Ownership] = {}
-    for item in SwarmStore(engine).items("config", OWNERSHIP_LABEL, service_id):
-        try:
-            ownership = Ownership.model_validate_json(item.content)
-        except ValidationError:
-            ownership = Ownership(revision=int(item.name.rpartition("-")[2]))
-        id = item.labels[OWNERSHIP_LABEL]
-        if id not in ownerships or ownership.revision > ownerships[id].revision:
-            ownerships[id] = ownership
-    return ownerships
+    return OWNERSHIPS.all(SwarmStore(engine), service_id)
 
 
-def save_ownership(engine: Engine, service_id: str, ownership: Ownership) -> None:
-    """Store the next revision. Raises `NameTaken` if another process has just done that."""
+def save_ownership(engine: Engine, service_id: str, ownership: Ownership) -> bool:
+    """Store the next revision. Return False if another process has just done that."""
     saved = ownership.changed(revision=ownership.revision + 1)
-    name = f"funker-owner-{service_id}-{saved.revision}"
-    content = saved.model_dump_json().encode()
-    SwarmStore(engine).replace("config", name, content, OWNERSHIP_LABEL, service_id)
+    return OWNERSHIPS.save(SwarmStore(engine), saved, service_id, saved.revision)
 
 
 def change_ownership(
@@ -74,9 +49,8 @@ def change_ownership(
     while True:
         stored = load_ownerships(engine, service["ID"]).get(service["ID"])
         ownership = change(follow(stored, service))
-        with contextlib.suppress(NameTaken):
-            if ownership != stored and (stored or is_adopted_service(service)):
-                save_ownership(engine, service["ID"], ownership)
+        needs_saving = ownership != stored and (stored or is_adopted_service(service))
+        if not needs_saving or save_ownership(engine, service["ID"], ownership):
             return ownership
 
 

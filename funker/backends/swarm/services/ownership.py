@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import hashlib
 import json
-from typing import Any, Literal, NamedTuple, Self, cast
+from typing import Any, NamedTuple, Self, cast
 
 from pydantic import BaseModel
 
@@ -31,7 +31,6 @@ class Mark(NamedTuple):
 
 
 class Ownership(BaseModel, frozen=True):
-    format: Literal[1] = 1
     #: Increases with each change of the stored state.
     revision: int = 0
     #: The owner's count. None if it is unknown, as after an upgrade from release 0.4.0.

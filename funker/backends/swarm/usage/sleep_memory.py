@@ -1,22 +1,26 @@
 """Remembers how much memory one replica of each sleeping service has used.
 
-One config has all figures, so that they outlast the reconciler:
-`{"format": 1, "bytes": {SERVICE_ID: NUMBER}}`.
+One config has all figures, so that they outlast the reconciler.
 """
 
 from __future__ import annotations
 
-import contextlib
-import json
 import math
-import secrets
 from collections.abc import Mapping, Sequence
 
 from funker.backends.labelled_store import LabelledStore
 from funker.backends.models import DeployedFunction, ReplicaReading
+from funker.backends.records import Records, json_codec
 
-LABEL = "funker.sleep-memory"
-_FORMAT = 1
+#: The bytes by service ID.
+FIGURES: Records[dict[str, int]] = Records(
+    "funker.sleep-memory",
+    "funker-sleep-memory-",
+    json_codec(
+        lambda sizes: {"bytes": sizes},
+        lambda fields: {id: int(size) for id, size in fields["bytes"].items()},
+    ),
+)
 #: The relative change of a figure that is worth a write to the swarm.
 _TOLERANCE = 0.2
 
@@ -37,7 +41,7 @@ class SleepMemory:
     ) -> None:
         """`services` are by ID, and `replicas` by name. Raises `BackendError`."""
         if self._stored is None:
-            self._known = self._stored = self._load()
+            self._known = self._stored = FIGURES.get(self._store) or {}
         self._known = {
             id: size
             for id, service in services.items()
@@ -48,23 +52,8 @@ class SleepMemory:
         stored = self._stored
         if all(math.isclose(asleep[id], stored.get(id, 0), rel_tol=_TOLERANCE) for id in asleep):
             return
-        content = json.dumps({"format": _FORMAT, "bytes": self._known}).encode()
-        name = f"funker-sleep-memory-{secrets.token_hex(4)}"
-        self._store.replace("config", name, content, LABEL, "true")
+        FIGURES.put(self._store, self._known)
         self._stored = self._known
-
-    def _load(self) -> dict[str, int]:
-        for item in self._store.items("config", LABEL):
-            with contextlib.suppress(ValueError, TypeError, KeyError, AttributeError):
-                fields = json.loads(item.content)
-                if fields["format"] == _FORMAT:
-                    return {id: int(size) for id, size in fields["bytes"].items()}
-        return {}
-
-
-def remove(store: LabelledStore) -> None:
-    for item in store.items("config", LABEL):
-        store.remove(item)
 
 
 def _smallest(replicas: Sequence[ReplicaReading]) -> int:

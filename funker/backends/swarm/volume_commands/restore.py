@@ -117,8 +117,8 @@ def _pause(engine: Engine) -> None:
         container_of({"Spec": spec})["Env"] = [f"{name}={text}" for name, text in variables.items()]
         return spec
 
-    settings = saved_settings.load(engine).get("settings", {})
-    saved_settings.save(engine, {"settings": settings | {"FUNKER_PAUSED": "1"}})
+    if (options := saved_settings.options(engine)) is not None:
+        saved_settings.save(engine, {"settings": options | {"FUNKER_PAUSED": "1"}})
     for service in components.services(engine):
         if "FUNKER_PAUSED" in variables_of(service["Spec"]):
             Services(engine).change_spec(service, paused)

@@ -7,12 +7,9 @@ from collections.abc import Sequence, Set
 from datetime import UTC, datetime
 from typing import Literal
 
-from pydantic import BaseModel, Field
+from pydantic import BaseModel
 
 from funker.backends.swarm.services.exclusion_label import HOME_PREFIX
-
-#: Format version of both records. Increment it for changes that earlier releases would misread.
-FORMAT = 1
 
 #: The controller's components with a volume, each with the node label that its stack file requires.
 #: A stack file can't name the record's own label, which depends on the stack's name.
@@ -46,7 +43,6 @@ class Home(BaseModel, frozen=True):
 
 
 class Record(BaseModel, frozen=True):
-    format: int = Field(default=FORMAT, le=FORMAT)
     #: 0 for a record that isn't stored yet.
     revision: int = 0
 

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import contextlib
 import functools
 from collections.abc import Callable, Mapping
+from typing import Any
 
 from funker.backends.errors import BackendError
-from funker.backends.labelled_store import Revisions
+from funker.backends.records import Revisions, model_codec
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Node
 from funker.backends.swarm.services import node_labels
@@ -20,6 +20,9 @@ VOLUME_LABEL = "funker.volume"
 MOVE_LABEL = "funker.volume-move"
 #: Each conflict means that another writer has succeeded.
 _MAX_ATTEMPTS = 20
+#: They have no `unknown`: the labels and constraints of an unreadable record stay as they are.
+_VOLUMES = Revisions(VOLUME_LABEL, "-", model_codec(VolumeRecord))
+_MOVES = Revisions(MOVE_LABEL, "-", model_codec(Move))
 
 
 def load(engine: Engine) -> Homes:
@@ -27,20 +30,19 @@ def load(engine: Engine) -> Homes:
     unfinished = moves(engine)
     with engine.errors():
         nodes = sorted(engine.api.nodes(), key=lambda node: str(node["ID"]))
-    return Homes(_read(engine, VolumeRecord, VOLUME_LABEL), unfinished, nodes)
+    records = {record.key: record for record in _VOLUMES.all(SwarmStore(engine)).values()}
+    return Homes(records, unfinished, nodes)
 
 
 def moves(engine: Engine) -> list[Move]:
-    return [*_read(engine, Move, MOVE_LABEL).values()]
+    return [*_MOVES.all(SwarmStore(engine)).values()]
 
 
 def save[R: Record](engine: Engine, record: R, **changes: object) -> R | None:
     """Store and return the record's next revision. None if the stored one is another by now."""
-    revisions = _revisions(engine, record)
-    if max(revisions.read(), default=0) != record.revision:
-        return None
+    kind, key = _place(record)
     record = record.model_copy(update={**changes, "revision": record.revision + 1})
-    return record if revisions.put(record.revision, record.model_dump_json().encode()) else None
+    return record if kind.save(SwarmStore(engine), record, key, record.revision) else None
 
 
 def change(engine: Engine, source: str, apply: Callable[[VolumeRecord], VolumeRecord]) -> None:
@@ -60,7 +62,8 @@ def unreadable_error(source: str) -> BackendError:
 
 
 def remove(engine: Engine, record: Record) -> None:
-    _revisions(engine, record).remove_up_to(record.revision)
+    kind, key = _place(record)
+    kind.remove_up_to(SwarmStore(engine), key, record.revision)
 
 
 def write_labels(engine: Engine, homes: Homes, stamps: Stamps) -> None:
@@ -82,14 +85,6 @@ def write_labels(engine: Engine, homes: Homes, stamps: Stamps) -> None:
             node_labels.update(engine, node["ID"], functools.partial(corrected, node, None))
 
 
-def _read[R: Record](engine: Engine, model: type[R], label: str) -> dict[str, R]:
-    records = []
-    for item in SwarmStore(engine).items("config", label):
-        with contextlib.suppress(ValueError):  # its labels and constraints stay as they are
-            records.append(model.model_validate_json(item.content))
-    return {record.key: record for record in sorted(records, key=lambda each: each.revision)}
-
-
-def _revisions(engine: Engine, record: Record) -> Revisions:
-    label = MOVE_LABEL if isinstance(record, Move) else VOLUME_LABEL
-    return Revisions(SwarmStore(engine), label, f"{label.replace('.', '-')}-{record.key}", "-")
+def _place(record: Record) -> tuple[Revisions[Any], str]:
+    kind = _MOVES if isinstance(record, Move) else _VOLUMES
+    return kind, f"{kind.label.replace('.', '-')}-{record.key}"

@@ -14,7 +14,7 @@ from funker.backends.installation_format import FORMAT
 from funker.backends.swarm import pull_watch, temporary_service
 from funker.backends.swarm.backend import Swarm
 from funker.backends.swarm.backup import importer
-from funker.backends.swarm.control_plane import compose, mtu_change, saved_settings, stack
+from funker.backends.swarm.control_plane import compose, mtu_change, saved_settings
 from funker.backends.swarm.mtu import echo, probe
 from funker.backends.swarm.rollout import preflight
 from funker.backends.swarm.services import components
@@ -240,7 +240,7 @@ def test_a_change_restores_all_services_wherever_it_is_interrupted(
         {"encrypted": "", MTU_OPTION: "1280"},
     ]
     assert (mtu_change.unfinished(engine), mtu_change.plan(engine, 1280)) == (None, None)
-    assert stack.previous_settings(engine, []) == {"FUNKER_MTU": "1280", "FUNKER_HTTP": "80"}
+    assert saved_settings.options(engine) == {"FUNKER_MTU": "1280", "FUNKER_HTTP": "80"}
     assert not any(node["Spec"]["Labels"] for node in in_use.nodes)
 
 
@@ -256,7 +256,7 @@ def test_the_services_start_again_if_the_network_can_t_be_removed(in_use):
     with pytest.raises(NetworkUnusable, match="the network funker can't be recreated"):
         mtu_change.apply(in_use.engine, mtu_change.plan(in_use.engine, 1280))
     assert (specs(in_use), mtu_change.unfinished(in_use.engine)) == (before, None)
-    assert stack.previous_settings(in_use.engine, []) == {}
+    assert not saved_settings.options(in_use.engine)
     assert not any(node["Spec"]["Labels"] for node in in_use.nodes)
 
 

@@ -4,7 +4,7 @@ import pytest
 
 from funker.backends.models import ReplicaReading
 from funker.backends.swarm.services.store import SwarmStore
-from funker.backends.swarm.usage.sleep_memory import LABEL, SleepMemory
+from funker.backends.swarm.usage.sleep_memory import FIGURES, SleepMemory
 from funker.protocol.anchors.usage import Sample
 from tests.deployed import deployed
 from tests.unit.backends.swarm.control_plane.test_secrets import Engine
@@ -28,7 +28,7 @@ def test_a_figure_is_stored_when_a_service_falls_asleep_with_a_notably_different
         memory.update({"id": ASLEEP}, {})
         assert memory.saved == {"add": size}
         assert saved_after_restart(store, {"id": ASLEEP}) == {"add": stored}
-    assert len(store.items("config", LABEL)) == 1
+    assert len(store.items("config", FIGURES.label)) == 1
     assert saved_after_restart(store, {"another id": ASLEEP}) == {}
     assert saved_after_restart(store, {"id": deployed(ASLEEP, pinned=True)}) == {}
 
@@ -36,5 +36,5 @@ def test_a_figure_is_stored_when_a_service_falls_asleep_with_a_notably_different
 @pytest.mark.parametrize("content", [b"{", b"[]", b'{"format": 2, "bytes": {"id": 1}}'])
 def test_a_damaged_or_later_format_has_no_figures(content):
     store = SwarmStore(Engine())
-    store.put("config", "figures", content, {LABEL: "true"})
+    store.put("config", "figures", content, {FIGURES.label: "true"})
     assert saved_after_restart(store, {"id": ASLEEP}) == {}

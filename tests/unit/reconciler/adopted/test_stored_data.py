@@ -257,13 +257,6 @@ def test_a_deploy_that_starts_it_on_another_node_is_undone_unless_its_owner_mean
     assert swarm.run(30).counts == {"web": count}
 
 
-def test_a_record_names_its_format_and_survives_unknown_fields_and_damage():
-    assert SERVED.to_bytes().startswith(b'{"format": 1, ')
-    assert AdoptionRecord.from_bytes(SERVED.to_bytes()[:-1] + b', "later": 1}') == SERVED
-    unreadable = (b"", b"1", b"[]", b'{"format": 2, "node_id": "node1"}')
-    assert [*map(AdoptionRecord.from_bytes, unreadable)] == [AdoptionRecord()] * 4
-
-
 @pytest.mark.parametrize(
     ("problem", "router", "writes"),
     [

@@ -9,13 +9,12 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Collection, Iterator, Mapping
 
-from funker.backends.controller_settings import without_defaults
 from funker.backends.errors import BackendError, ControllerFailed
 from funker.backends.swarm.control_plane import (
     backup_service,
     component_homes,
     compose,
-    current_settings,
+    gateway_changes,
     readiness,
     rolling_update,
     saved_settings,
@@ -71,9 +70,9 @@ def apply(engine: Engine, plan: Plan) -> list[str]:
                     raise
         before = components.services_by_component(engine)
         with RollingUpdate(engine) as update, engine.errors():
-            lines += _write_services(engine, plan, update, port_conflicts)
             if not before.keys() & specs.keys():
                 _save_settings(engine, plan)  # so that a retry can resume a failed first `up`
+            lines += _write_services(engine, plan, update, port_conflicts)
             are_jobs_blocked = diagnosis.problem(engine) is not None
             unneeded = [*map(components.component_of, plan.obsolete_services)]
             readiness.wait(engine, skip=[*unneeded, "jobs"] if are_jobs_blocked else unneeded)
@@ -169,7 +168,7 @@ def _write_services(
             lines.extend(secrets.ensure_sync_key(engine))
         ids = compose.ResourceIds(networks=network_ids, secrets=secrets.all_ids(engine))
         specs = [
-            current_settings.with_operator_changes(spec, restored_gateway)
+            gateway_changes.with_operator_changes(spec, restored_gateway)
             if restored_gateway and components.component_of({"Spec": spec}) == "gateway"
             else spec
             for spec in plan.specs_with_ids(ids)
@@ -206,6 +205,4 @@ def _ensure_networks(
 
 
 def _save_settings(engine: Engine, plan: Plan) -> None:
-    current = current_settings.read_settings(components.services(engine))
-    settings = without_defaults({**plan.options.config.settings, **current})
-    saved_settings.save(engine, {"settings": settings})
+    saved_settings.save(engine, {"settings": plan.settings})

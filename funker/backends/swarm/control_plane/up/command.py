@@ -22,7 +22,7 @@ from funker.backends.swarm.control_plane import (
     node_affinity,
     registry_auth,
     rolling_update,
-    stack,
+    saved_settings,
 )
 from funker.backends.swarm.control_plane.address import gateway_return, homes, keeper
 from funker.backends.swarm.control_plane.job_store import helper as job_store_helper
@@ -53,7 +53,7 @@ def up(
     """
     with engine.errors():
         host.require_rootful(engine.api.info())
-        lines = mtu_change.finish(engine)  # before the settings are read from stopped services
+        lines = mtu_change.finish(engine)
         state, options = _prepare(engine, overrides, reset=reset, backup_key=backup_key)
         # Before any pull, which a wrong MTU would stall.
         if change := mtu_change.plan(engine, options.config.required_mtu):
@@ -172,9 +172,15 @@ def _prepare(
         secrets=SwarmStore(engine).items("secret"),
     )
     check_owners(state.services)
+    saved = saved_settings.options(engine)
+    if saved is None and "reconciler" in state.by_component and not reset:
+        raise BackendError(
+            "`docker stack deploy` has installed the controller, so its options aren't saved",
+            hint="Give all of them once, with `funker up --reset`.",
+        )
     config = parse_config(
         "swarm",
-        saved=stack.previous_settings(engine, state.services),
+        saved=saved or {},
         environ=os.environ,
         overrides=overrides,
         reset=reset,

@@ -22,7 +22,7 @@ from funker.backends.controller_settings import (
     SecretFile,
 )
 from funker.backends.labelled_store import Item
-from funker.backends.swarm.control_plane import compose, current_settings, proxy_networks, secrets
+from funker.backends.swarm.control_plane import compose, proxy_networks, secrets
 from funker.backends.swarm.control_plane.address import homes
 from funker.backends.swarm.control_plane.backup_service import PLACEMENT
 from funker.backends.swarm.control_plane.service_writer import plan_change
@@ -80,6 +80,13 @@ class Plan:
     https_nodes: Sequence[Node] = ()
 
     @property
+    def settings(self) -> dict[str, str]:
+        """The settings to save. With Caddy's exact image, the next `up` doesn't upgrade that."""
+        caddy = self.stack["services"].get("caddy")
+        image = {"FUNKER_CADDY_IMAGE": caddy["image"]} if caddy else {}
+        return {**self.options.config.settings, **image}
+
+    @property
     def shares_certificates(self) -> bool:
         return components.CADDY_SYNC in self.stack["services"]
 
@@ -127,8 +134,7 @@ class Plan:
         specs = compose.service_specs(registry, STACK, ids) if registry else []
         specs += self.specs_with_ids(ids)
 
-        after = current_settings.read_settings({"Spec": spec} for spec in specs)
-        yield from self.options.describe({**config.settings, **after})
+        yield from self.options.describe(self.settings)
         yield from (f"create the network {name}" for name in new_networks)
         yield from (f"create the secret {name}" for name in missing_keys)
         if config.store_url and (config.move_jobs or not state.store_secret):
@@ -224,8 +230,7 @@ def plan_stack(options: OptionsPlan, state: SwarmState, images: StackImages) -> 
     # Here, because `docker stack deploy` can't nest defaults. Other nodes lack a pinned image.
     if (anchors := variables.get("FUNKER_ANCHOR_PLACEMENT")) and not pinning.node:
         stack["services"]["anchor"]["deploy"]["placement"]["constraints"] = [anchors]
-    # A constraint, because `Platforms` would leave a pending anchor task on each other node. It is
-    # last, since `current_settings` reads the first one.
+    # A constraint, because `Platforms` would leave a pending anchor task on each other node.
     if constraint := placement.architecture_constraint(images.platform, state.info):
         for component, service in stack["services"].items():
             if component != "caddy":

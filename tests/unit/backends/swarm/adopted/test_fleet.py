@@ -7,8 +7,9 @@ import pytest
 
 from funker.backends.errors import BackendError, Removed
 from funker.backends.swarm.adopted.fleet import FAST_POLL_INTERVAL_S, AdoptedFleet
-from funker.backends.swarm.services.adoption_records import load_records
+from funker.backends.swarm.services.adoption_records import ADOPTIONS
 from funker.backends.swarm.services.service_reader import desired_replicas
+from funker.backends.swarm.services.store import SwarmStore
 from funker.backends.swarm.volumes.keeper import STARTING, Keeper
 from funker.spec.adoption.record import AdoptionRecord
 from tests.unit.backends.swarm.fake_swarm import FakeSwarm
@@ -57,7 +58,7 @@ def test_a_service_without_its_labels_keeps_its_record_only_while_it_is_stopped(
         assert not later.observe().services
         with pytest.raises(Removed):
             later.act("web", RECORD)
-    assert bool(load_records(swarm.engine)) == is_kept
+    assert bool(ADOPTIONS.all(SwarmStore(swarm.engine))) == is_kept
 
 
 def test_a_new_count_is_written_and_then_observed(fleet):

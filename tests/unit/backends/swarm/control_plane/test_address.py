@@ -7,7 +7,7 @@ import pytest
 from funker import packaged
 from funker.backends.errors import NoNodeFits
 from funker.backends.swarm import stranded_tasks
-from funker.backends.swarm.control_plane import compose, current_settings, node_affinity
+from funker.backends.swarm.control_plane import compose, gateway_changes, node_affinity
 from funker.backends.swarm.control_plane.address import (
     gateway_return,
     homes,
@@ -128,7 +128,7 @@ def test_an_interrupted_return_leaves_no_replica_and_no_restriction(swarm, monke
     monkeypatch.setattr(gateway_return.serving, "responds", lambda *_: True)
     usual = service("gateway")["Spec"]
     moving = gateway_return._with_additional_replica(usual)
-    assert current_settings.with_operator_changes(usual, moving) == usual
+    assert gateway_changes.with_operator_changes(usual, moving) == usual
     services = Services(swarm.engine)
     services.create(moving)
     node_affinity.restrict(swarm.engine, "gateway", ["node-1"])

@@ -2,7 +2,6 @@
 
 import pytest
 
-from funker.backends.swarm.control_plane.current_settings import read_settings
 from funker.backends.swarm.control_plane.service_writer import plan_change
 from tests.unit.backends.swarm.control_plane.test_address import service
 
@@ -25,5 +24,3 @@ def test_one_of_several_replicas_keeps_running_with_a_new_count(component, old, 
     assert spec["TaskTemplate"] == (desired if restarts else current["Spec"])["TaskTemplate"]
     assert spec["Mode"] == desired["Mode"]
     assert plan_change({"Spec": spec}, desired) == (spec, "")
-    if component == "router":
-        assert read_settings([{"Spec": spec}])["FUNKER_GATEWAYS"] == (new or "1")

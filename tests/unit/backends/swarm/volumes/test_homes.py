@@ -9,7 +9,7 @@ import pytest
 
 from funker.backends.errors import BackendError, VolumeUnavailable
 from funker.backends.swarm.backend import Swarm
-from funker.backends.swarm.services.adoption_records import RECORD_LABEL
+from funker.backends.swarm.services.adoption_records import ADOPTIONS
 from funker.backends.swarm.services.components import COMPONENT_LABEL, HOLDER_LABEL
 from funker.backends.swarm.services.exclusion_label import set_home_constraints
 from funker.backends.swarm.services.function_services import Services
@@ -545,7 +545,7 @@ def test_an_adopted_service_wakes_only_if_no_node_but_its_home_could_get_it(
     before = copy.deepcopy(swarm.spec())
     of_0_3_0 = json.dumps({"format": 1, "node_id": node, "node_name": node}).encode()
     SwarmStore(swarm.engine).put(
-        "config", "old", of_0_3_0, {RECORD_LABEL: swarm._find("app")["ID"]}
+        "config", "old", of_0_3_0, {ADOPTIONS.label: swarm._find("app")["ID"]}
     )
     swarm.migrate()
     swarm.play()
@@ -598,7 +598,10 @@ def test_a_wake_up_needs_the_holder_that_has_seen_the_volume(swarm):
 def test_a_record_of_a_later_release_changes_neither_labels_nor_constraints(swarm):
     swarm.run(app(), "b")
     swarm.play()
-    store.save(swarm.engine, swarm.homes.record("data"), format=2)
+    name = f"funker-volume-{key_of('data')}"
+    SwarmStore(swarm.engine).replace(
+        "config", f"{name}-99", b'{"format": 2}', store.VOLUME_LABEL, name
+    )
     configs = copy.deepcopy(swarm.configs)
     swarm.play()
     assert (swarm.allowed(), swarm.configs) == ("b", configs)
