@@ -53,7 +53,7 @@ def measure(report: Report, *, mib: int) -> None:
     report.add("pause of the app", pause_s, "s", target=at_most(2.0, "2 s"))
     small, target = f"a backup of {SMALL_MIB} MiB", at_most_times(1.3, small_mb)
     report.add(
-        "peak memory of a process", peak_mb, "MB", floor=small_mb, floor_is=small, target=target
+        "peak memory, with the copier", peak_mb, "MB", floor=small_mb, floor_is=small, target=target
     )
     report.add("load average of the last minute", os.getloadavg()[0], "processes")
 
@@ -69,19 +69,21 @@ def _back_up(mib: int) -> tuple[float, float, float, float]:
             (volume / str(number)).write_bytes(os.urandom(FILE_MIB * 2**20))
         os.sync()
         machine.funker.ok("backup", "--new-key", Path(directory, "key"))
-        begun, peak_mb = time.perf_counter(), 0.0
+        begun, peaks_kb = time.perf_counter(), {}
         with machine.funker.started("backup", archive) as command:
             while command.poll() is None:
-                with contextlib.suppress(OSError, IndexError):  # it has just ended
-                    status = Path(f"/proc/{command.pid}/status").read_text()
-                    peak_mb = int(re.findall(r"VmHWM:\s*(\d+)", status)[0]) / 1000
+                with contextlib.suppress(OSError, IndexError):  # a process has just ended
+                    children = Path(f"/proc/{command.pid}/task/{command.pid}/children").read_text()
+                    for pid in (command.pid, *children.split()):
+                        status = Path(f"/proc/{pid}/status").read_text()
+                        peaks_kb[pid] = int(re.findall(r"VmHWM:\s*(\d+)", status)[0])
                 time.sleep(0.05)
             if command.returncode:
                 raise RuntimeError(command.communicate()[1].decode())
         backup_s = time.perf_counter() - begun
         pause_s = float(machine.funker.ok("call", "app").stdout)
         archive.unlink()
-        return backup_s, _tar_and_age_s(volume, archive), pause_s, peak_mb
+        return backup_s, _tar_and_age_s(volume, archive), pause_s, sum(peaks_kb.values()) / 1000
 
 
 def _tar_and_age_s(volume: Path, archive: Path) -> float:
