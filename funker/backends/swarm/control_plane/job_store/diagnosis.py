@@ -18,7 +18,7 @@ from funker.backends.swarm.services.tasks import error_of, state_of
 #: The exit code of the job service when it finds no store (see `funker.jobs.server`).
 _NO_STORE_EXIT_CODE = 3
 #: A job service that has been running for this long must have found its store.
-_STORE_OPEN_TIME_S = 5.0
+STORE_OPEN_TIME_S = 5.0
 
 
 def problem(engine: Engine) -> BackendError | None:
@@ -72,7 +72,7 @@ def _has_no_store(recent_tasks: Sequence[Task], now: float) -> bool:
     codes = [(task["Status"].get("ContainerStatus") or {}).get("ExitCode") for task in recent_tasks]
     has_recovered = any(
         state_of(task) == "running"
-        and now - unix_time(task["Status"]["Timestamp"]) > _STORE_OPEN_TIME_S
+        and now - unix_time(task["Status"]["Timestamp"]) > STORE_OPEN_TIME_S
         for task in recent_tasks
     )
     return _NO_STORE_EXIT_CODE in codes and not has_recovered

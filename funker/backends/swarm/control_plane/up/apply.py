@@ -7,6 +7,7 @@ updated controller is ready.
 from __future__ import annotations
 
 import contextlib
+import time
 from collections.abc import Collection, Iterator, Mapping
 
 from funker.backends.errors import BackendError, ControllerFailed
@@ -86,9 +87,12 @@ def apply(engine: Engine, plan: Plan) -> list[str]:
         kept_image.save(engine, config)
         if not config.move_jobs:
             stores.warn_of_jobs_left()
-        timeout_s = _BLOCKED_JOBS_TIMEOUT_S if are_jobs_blocked else JOBS_READY_TIMEOUT_S
+        stays_blocked = are_jobs_blocked and not config.new_jobs
+        timeout_s = _BLOCKED_JOBS_TIMEOUT_S if stays_blocked else JOBS_READY_TIMEOUT_S
         if not readiness.job_service_responds(engine, timeout_s):
             raise diagnosis.problem(engine) or readiness.unresponsive_jobs_error(engine)
+        if are_jobs_blocked:  # or the next command would still get that diagnosis
+            time.sleep(diagnosis.STORE_OPEN_TIME_S)
         readiness.wait_for_gateways(engine)
         backup_service.stop_if_outdated(engine, specs["reconciler"])
     if plan.has_new_https_nodes:
