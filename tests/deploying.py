@@ -10,4 +10,4 @@ def deploy_spec(deployer, spec, config=None):
     """`config` has the options for the deploy's checks."""
     config = config or FunctionConfig(name=spec.name, image=spec.image)
     function = DesiredFunction(spec.name, config, {})
-    return deployer.apply(Plan(function, spec, NO_DEPLOY_INFO, (), is_change=True))
+    return deployer.apply(Plan(function, spec, NO_DEPLOY_INFO, deployer.decide(spec, config)))

@@ -13,7 +13,6 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Literal
 
-from funker.cli import output
 from funker.cli.exit_codes import UsageError
 from funker.cli.options import setting_option
 from funker.spec.settings_table import SETTINGS, field_of
@@ -57,22 +56,19 @@ class FunctionOptions:
 
         Each file is read only once, since it may be a pipe. Raises `SpecError`.
         """
-        from funker.spec.parse.masking import exported_values_in
+        from funker.spec.parse.masking import exported_values_in, hidden_values
         from funker.spec.parse.templates import with_values_as_text
-        from funker.spec.parse.unset_variables import problem_of
+        from funker.spec.parse.unset_variables import hint_for, problem_of, unset_names
         from funker.spec.parse.values import SpecError
         from funker.spec.replica_env import parse_env, parse_env_file
 
         variables: dict[str, str] = {}
         for file in self.values.get("env_file", ()):
-            variables |= parse_env_file(file, warn=output.warn)
-        items = self.values.get("env", ())
-        given = parse_env(items)
-        if unset := [name for name in items if "=" not in name and name not in given]:
-            hint = f"Set it, or write `--env {unset[0]}=` for an empty value."
-            raise SpecError("env", problem_of(unset), hint=hint)
-        for name, value in given.items():
+            variables |= parse_env_file(file)
+        for name, value in parse_env(self.values.get("env", ())).items():
             variables[name] = with_values_as_text(value, exported_values_in(value, os.environ))
+        if unset := unset_names(hidden_values(variables)):
+            raise SpecError("env-file", problem_of(unset), hint=hint_for(unset))
         return variables
 
     def removals(self, unset: Sequence[str] | None) -> Removals:
@@ -81,7 +77,7 @@ class FunctionOptions:
         from funker.project.setting_items import parse_unset
 
         typed = {item.partition("=")[0] for item in self.values.get("env", ())}
-        from_files = self.variables.keys() - typed if self.env_files else None
+        from_files = sorted(self.variables.keys() - typed) if self.env_files else None
         return Removals([parse_unset(text) for text in unset or ()], from_files)
 
     @property

@@ -171,6 +171,16 @@ Canary = Annotated[
         rich_help_panel="Rollout",
     ),
 ]
+DeployKey = Annotated[
+    str | None,
+    typer.Option(
+        "--key",
+        metavar="FILE",
+        help="Deploy with this key instead of access to the Docker engine. The key needs "
+        "`funker.fleet:deploy`, or `:preview` to deploy a preview. A build requires --registry.",
+        rich_help_panel="Network and security",
+    ),
+]
 Unset = Annotated[
     list[str] | None,
     typer.Option(

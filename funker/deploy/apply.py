@@ -4,6 +4,7 @@ The command line calls `apply` itself if it has access to the backend. For a key
 calls it. Invariants:
 
 - No function changes unless all are valid.
+- A dry run makes the same plans as a deploy, and ends there.
 - Nothing is pruned, and no secret is replaced, unless all functions were deployed.
 """
 
@@ -61,10 +62,14 @@ class _Run:
         to_remove = orphans.known if request.prune else []
         deployer.together |= {*to_remove}
         unclaimed = self._unclaimed_volumes()
-        if request.dry_run:
-            self._preview(to_remove)
-            return
         plans = self._plan()
+        if request.dry_run:
+            changes = [plan.change for plan in plans.values()]
+            changes += [
+                Change(f"secret {name}", "update") for name in sorted(deployer.secrets.changed)
+            ]
+            self.emit(events.Previewed([*changes, *(Change(name, "remove") for name in to_remove)]))
+            return
         if self.has_failed:
             return
         self.emit(events.Validated())
@@ -94,18 +99,6 @@ class _Run:
         claims = self.backend.volume_projects()
         require_own_volumes(project, functions, self.deployer.before, claims)
         return volumes_to_claim(project, functions) - claims.keys()
-
-    def _preview(self, to_remove: Sequence[str]) -> None:
-        changes: list[Change] = []
-        for function, change in parallel_map(self.request.functions, self.deployer.preview):
-            if isinstance(change, FunkerError):
-                self._fail(change, function.name)
-            else:
-                changes.append(change)
-        secrets = sorted(self.deployer.secrets.changed)
-        changes += [Change(f"secret {name}", "update") for name in secrets]
-        changes += [Change(name, "remove") for name in to_remove]
-        self.emit(events.Previewed(changes))
 
     def _plan(self) -> dict[str, Plan]:
         """Build and validate all functions in parallel."""

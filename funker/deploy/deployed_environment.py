@@ -1,4 +1,4 @@
-"""Operations on a deployed environment: its functions, URLs, expiry and removal."""
+"""Operations on a deployed environment: its functions, expiry and removal."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterable, Mapping
 
 from funker.admin import jobs_admin_api
 from funker.backends.errors import ControllerFailed, NameTaken
-from funker.backends.interfaces.combined import EnvironmentBackend, FunctionLocator
+from funker.backends.interfaces.combined import EnvironmentBackend
 from funker.backends.interfaces.connections import Connector
 from funker.backends.interfaces.versions import VersionManager
 from funker.client.transport.base import invoke
@@ -16,7 +16,6 @@ from funker.deploy import pending_deploys
 from funker.protocol.errors import FunctionNotFound, FunkerError
 from funker.spec import FunctionSpec
 from funker.spec.environments import PROJECT_LABEL, is_preview, read
-from funker.spec.function_url import urls_of
 
 #: Timeout of the call to the `cleanup` function, including its cold start.
 CLEANUP_TIMEOUT_S = 60.0
@@ -35,18 +34,6 @@ def functions_of(full_name: str, deployed: Functions) -> dict[str, FunctionSpec]
         for name, spec in sorted(deployed.items())
         if spec.labels.get(PROJECT_LABEL) == full_name and read(spec.labels)
     }
-
-
-def urls(backend: FunctionLocator, full_name: str) -> list[str]:
-    """Return the URLs of the environment's functions that have a host name."""
-    gateway = backend.gateway()
-    https = backend.https()
-    url_lists = [
-        urls_of(name, spec.address, gateway, https=https)
-        for name, spec in functions_of(full_name, backend.deployed()).items()
-        if spec.address
-    ]
-    return sorted({function_urls[0] for function_urls in url_lists if function_urls})
 
 
 def claim_preview_name(backend: Connector, name: str, project: str) -> None:
@@ -122,21 +109,15 @@ def count_jobs(backend: Connector, names: Collection[str]) -> dict[str, Counter[
     return counts
 
 
-def remove(
-    backend: EnvironmentBackend, functions: Functions, *, keep: Collection[str] = ()
-) -> list[str]:
-    """Remove an environment, or only the functions that aren't in `keep`. Return warnings.
-
-    In-flight calls continue after this returns.
-    """
-    to_remove = {name: spec for name, spec in functions.items() if name not in keep}
-    contents = contents_of(backend, to_remove)
-    warnings = [] if keep else clean_up(backend, to_remove)
-    for name in to_remove:
+def remove(backend: EnvironmentBackend, functions: Functions) -> list[str]:
+    """Remove an environment's functions, and return warnings. In-flight calls continue."""
+    contents = contents_of(backend, functions)
+    warnings = clean_up(backend, functions)
+    for name in functions:
         with contextlib.suppress(FunctionNotFound):  # removed concurrently
             backend.remove(name, wait=False)
-    pending_deploys.forget(backend, {name: spec.labels for name, spec in to_remove.items()})
-    warnings += cancel_jobs(backend, to_remove)
+    pending_deploys.forget(backend, {name: spec.labels for name, spec in functions.items()})
+    warnings += cancel_jobs(backend, functions)
     if contents:
         backend.prune_contents(contents)
     return warnings

@@ -22,6 +22,10 @@ class Change(NamedTuple):
     #: Warnings that the deploy would print, such as a takeover from another environment.
     warnings: tuple[str, ...] = ()
 
+    @property
+    def is_change(self) -> bool:
+        return self.kind not in ("unchanged", "keep")
+
 
 class Result(NamedTuple):
     """What a deploy has done to a function."""

@@ -34,7 +34,7 @@ def open_source(
     `FunkerError` if fetching fails. The files of the build secrets `other_secrets` are left out.
     """
     assert config.source is not None
-    options = BuildOptions.from_fields(dict(config), os.environ, warn=report_warning)
+    options = BuildOptions.from_fields(dict(config), os.environ)
     source = git.open_source(
         config.source,
         update=update,
@@ -87,8 +87,7 @@ def build_spec(
         config = config.changed(triggers=config.triggers.with_subscriptions(source.subscriptions()))
         config = config.changed(labels=config.labels | build_variables.label(config))
         source = replace(source, is_for_development=bool(temporary_owner(config.labels)))
-    if config.worker:
-        config = _without_calls(config)
+    config = without_calls(config)
     signature = signature_of(source, config)
     image, has_push_failed = _prepare_image(config, source, backend)
     config = config.changed(labels=_with_push_result(config.labels, has_failed=has_push_failed))
@@ -117,20 +116,10 @@ def build_spec(
     return backend.with_writable_volumes(spec, registry="" if has_push_failed else registry)
 
 
-def _without_calls(config: FunctionConfig) -> FunctionConfig:
-    """Return a worker's config without scaling by calls, and without an MCP tool."""
-    if config.scale is not None and config.scale.cpu:  # nothing would wake it
-        config = config.changed(
-            scale=config.scale.model_copy(update={"min": config.scale.min or 1})
-        )
-    elif config.scale is not None:
-        replicas = max(1, config.scale.min)
-        report_warning(
-            f"a worker gets no calls to scale by, so it runs as `--replicas {replicas}`. "
-            "On a swarm, `--scale-cpu` scales it"
-        )
-        config = config.changed(scale=None, replicas=replicas)
-    return config.changed(tool="off")
+def without_calls(config: FunctionConfig) -> FunctionConfig:
+    """Return a worker's config without an MCP tool, and with a replica, as no call wakes it."""
+    scale = config.scale and config.scale.model_copy(update={"min": config.scale.min or 1})
+    return config.changed(scale=scale, tool="off") if config.worker else config
 
 
 def _as_web_app(config: FunctionConfig, port: int) -> FunctionConfig:

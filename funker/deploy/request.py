@@ -6,6 +6,8 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple
 
+from funker.project.kept_options import Removals
+from funker.project.merge import Fields
 from funker.project.reader import DesiredFunction
 from funker.project.scope import ProjectScope
 from funker.spec import FunctionSpec
@@ -24,9 +26,19 @@ class Seen(NamedTuple):
     last: FunctionSpec | None
 
 
+class NewSettings(NamedTuple):
+    """What `funker update` changes about a running function and its workers."""
+
+    name: str
+    flags: Fields
+    removals: Removals
+
+
 @dataclass(frozen=True, kw_only=True)
 class DeployRequest:
     functions: Sequence[DesiredFunction] = ()
+    #: For an update. The side that has read the running functions derives `functions` from it.
+    new_settings: NewSettings | None = None
     about: DeployInfo = NO_DEPLOY_INFO
     #: The Unix time at which the deploy began. 0 for now.
     started: float = 0.0
@@ -38,8 +50,6 @@ class DeployRequest:
     is_named: bool = False
     #: The other functions of the project.
     left_out: Collection[str] = ()
-    #: Workers that stop for a release command, and that another request deploys next.
-    deployed_next: Collection[str] = ()
     #: The initial traffic weight of a new version's canary. 0 for no canary.
     canary_weight: float = 0.0
     dry_run: bool = False

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping
 from typing import Any
 
 from funker.backends.interfaces.images import ImageBuilder
 from funker.backends.models import PreparedImage
+from funker.deploy.pipeline import without_calls
+from funker.deploy.request import NewSettings
 from funker.images.source.handler_arguments import signature_of
 from funker.project import kept_options, origins
 from funker.project.detection.functions import WEB_SERVER_FIELDS
@@ -35,27 +37,23 @@ _DEFAULTS_FROM_SOURCE = {"description", "parameters"} | {
 _NEEDS_A_BUILD = "Deploy the source with that change: `funker deploy`."
 
 
-def updated_app(
-    names: Sequence[str],
-    deployed: Mapping[str, FunctionSpec],
-    flags: Fields,
-    removals: Removals,
-) -> list[DesiredFunction]:
-    """Return the function `names[0]` and its workers with these changes. Pure.
+def updated_app(update: NewSettings, deployed: Mapping[str, FunctionSpec]) -> list[DesiredFunction]:
+    """Return the `deployed` functions, an app and its workers, with these changes. Pure.
 
     Raises `SpecError` if a change needs a build, and `FunctionNotFound`.
     """
-    if missing := [name for name in names if name not in deployed]:
-        hint = "Change the files of `funker dev` instead, if it runs the function."
-        raise FunctionNotFound(f"{missing[0]} isn't deployed", hint=hint, function=missing[0])
-    app, *workers = (deployed[name] for name in names)
-    shared = {name: value for name, value in flags.items() if name not in WEB_SERVER_FIELDS}
+    name, flags, removals = update
+    if name not in deployed:
+        hint = "If `funker dev` runs it, change its files instead."
+        raise FunctionNotFound(f"{name} isn't deployed", hint=hint, function=name)
+    workers = [spec for spec in deployed.values() if spec.name != name]
+    shared = {field: flags[field] for field in flags if field not in WEB_SERVER_FIELDS}
     unset = [
         each for each in removals.unset if each.field.partition(".")[0] not in WEB_SERVER_FIELDS
     ]
     for_workers = removals._replace(unset=unset)
     return [
-        _updated(app, flags, removals),
+        _updated(deployed[name], flags, removals),
         *(_updated(each, shared, for_workers) for each in workers),
     ]
 
@@ -71,7 +69,7 @@ def _updated(spec: FunctionSpec, flags: Fields, removals: Removals) -> DesiredFu
         kept_options.decide(flags, each, flags=flags, removals=removals)
         for each in (previous._replace(settings=_live_settings(spec, previous)), previous)
     )
-    config = _config(spec, live)
+    config = without_calls(_config(spec, live))
     if (config.port is None, config.worker) != (spec.port is None, spec.worker):
         option = "port" if config.worker == spec.worker else "worker"
         raise SpecError(option, "the image is built for another kind of code", hint=_NEEDS_A_BUILD)
@@ -91,7 +89,6 @@ def _updated(spec: FunctionSpec, flags: Fields, removals: Removals) -> DesiredFu
         recorded.settings,
         spec.labels.get(PROJECT_LABEL, ""),
         options=recorded.options,
-        kept=live.kept,
         running=spec,
     )
 
@@ -106,7 +103,7 @@ def _live_settings(spec: FunctionSpec, previous: Previous) -> dict[str, Any]:
 
 def _config(spec: FunctionSpec, live: Outcome) -> FunctionConfig:
     try:
-        return FunctionConfig(name=spec.name, **with_implied_defaults(live.settings))
+        return FunctionConfig(**with_implied_defaults({**live.settings, "name": spec.name}))
     except SpecError as error:
         live.explain(error)
         raise

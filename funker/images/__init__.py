@@ -16,6 +16,7 @@ origin            decides whether an image of the engine is also in a registry
 locked_cache      shares a slow result between the threads of a deploy
 errors            `SourceError` and `BuildError`
 registry          pushes and pulls images
+dry_run           keeps the builds of a dry run from pushing
 runtime           the runtime files that every replica needs, and their version
 runtime_upgrade   upgrades the runtime in an image without its source
 web_image         turns web server images, including OpenFaaS images, into functions

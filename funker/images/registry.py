@@ -14,6 +14,7 @@ from requests.exceptions import RequestException
 from urllib3.exceptions import HTTPError
 
 from funker.images.build_log import error_of
+from funker.images.dry_run import skipped_pushes
 from funker.images.plan import TAG_DIGITS, repository
 from funker.progress_log import report_progress
 from funker.protocol.errors import FunkerError
@@ -52,12 +53,16 @@ def push(
     """Push to `registry` (`ghcr.io/me`, `10.0.0.1:5000`) and return `REGISTRY/NAME@sha256:...`.
 
     `version` is a hash of the image's content, by default its ID. An existing version isn't pushed
-    again. Uses the credentials of `docker login`. Raises `PushError`.
+    again, and a dry run gets the image's ID for any other. Uses the credentials of `docker login`.
+    Raises `PushError`.
     """
     target = repository_in(image.name, registry)
     version = version or image.id.removeprefix("sha256:")[:TAG_DIGITS]
     if existing := find_pushed(image.name, registry, version, docker=docker):
         return existing
+    if (skipped := skipped_pushes.get()) is not None:
+        skipped.add(image.id)
+        return image.id
     report_progress(f"pushing {target}:{version}")
     digest, problem = _upload(image, target, version, docker)
     if _LOST_LAYER.search(problem):

@@ -12,6 +12,7 @@ scope                what a deploy needs to know of a whole project
 built                describes an image that a client with a key has built
 last_applied         the settings of a function's last deploy
 kept_options         which of these settings its next deploy keeps
+set_by               what has given it a setting, if no file has
 setting_items        the items of settings that a deploy can name one by one
 origins              which settings came from variables, and are masked in output
 deploy_order         which functions wait for the release command of another

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar
 
 from funker.progress_log import report_warning
 from funker.project.yaml_document import Document, Path_
-from funker.spec import Config, FunctionConfig, Secret
+from funker.spec import Config, FunctionConfig, FunctionSpec, Secret
 from funker.spec.content import LINE_BREAK_WARNING, MAX_CONTENT_BYTES, Kind, has_stray_line_break
 from funker.spec.parse.dotenv import Truncated
 from funker.spec.parse.masking import hidden_values
@@ -153,31 +153,43 @@ class ContentCache:
     def __init__(self, store: StoreContent) -> None:
         self._store = store
         self._lock = threading.Lock()
-        #: The results of `store`, by kind and the project's name for the content.
-        self._results: dict[tuple[Kind, str], tuple[str, bool]] = {}
+        #: The results of `plan`, by kind and the project's name for the content.
+        self._names: dict[tuple[Kind, str], str] = {}
         #: New contents that aren't stored yet, by kind and the name that they are expected to get.
         self._planned: dict[tuple[Kind, str], tuple[str, bytes]] = {}
         self._stored: dict[tuple[Kind, str], str] = {}
 
-    def store(self, origin: Content, base_name: str, *, create: bool = True) -> tuple[str, bool]:
-        """See `ContentStore.store_content`. Without `create`, `commit` can store it later."""
+    def plan(self, origin: Content, base_name: str) -> str:
+        """Return the name that the content has, or that `commit` is expected to give it."""
         kind = origin.kind
         with self._lock:
-            if (kind, base_name) not in self._results:
+            if (kind, base_name) not in self._names:
                 content = origin.read()
                 if kind == "secret" and has_stray_line_break(content):
                     report_warning(origin.line_break_warning())
                 if kind == "secret" and not content:
                     report_warning(origin.empty_warning())
-                name, is_new = self._results[kind, base_name] = self._store(
-                    kind, base_name, content, create=create
-                )
-                if is_new and not create:
+                name, is_new = self._store(kind, base_name, content, create=False)
+                self._names[kind, base_name] = name
+                if is_new:
                     self._planned[kind, name] = (base_name, content)
-            return self._results[kind, base_name]
+            return self._names[kind, base_name]
 
-    def commit(self, kind: Kind, file: F) -> F:
-        """Store the file's content if it is only planned. Return the file with its final name."""
+    def without_planned(self, spec: FunctionSpec) -> FunctionSpec:
+        """Return the spec without the contents that only `commit` stores."""
+        return spec.changed(
+            secrets=[each for each in spec.secrets if ("secret", each.source) not in self._planned],
+            configs=[each for each in spec.configs if ("config", each.source) not in self._planned],
+        )
+
+    def commit(self, spec: FunctionSpec) -> FunctionSpec:
+        """Store the function's planned contents. Return the spec with their final names."""
+        return spec.changed(
+            secrets=[self._commit("secret", file) for file in spec.secrets],
+            configs=[self._commit("config", file) for file in spec.configs],
+        )
+
+    def _commit(self, kind: Kind, file: F) -> F:
         key = (kind, file.source)
         with self._lock:
             if key not in self._planned:
@@ -199,14 +211,11 @@ def with_contents(
     contents: Mapping[tuple[str, str], Content],
     cache: ContentCache,
     source: Source | None,
-    *,
-    create: bool = True,
-) -> tuple[FunctionConfig, set[str]]:
-    """Return the config with the backend's names for the contents, and the names that are new.
+) -> FunctionConfig:
+    """Return the config with the backend's names for the contents. New ones aren't stored yet.
 
-    Without `create`, new contents aren't stored. Raises `FileError`, `BackendError`.
+    Raises `FileError`, `BackendError`.
     """
-    new_names: set[str] = set()
     require_no_secret_files(source, contents.values())
 
     def with_stored_name(kind: Kind, file: F) -> F:
@@ -214,14 +223,11 @@ def with_contents(
         if content is None:
             return file
         base_name = f"{content.owner}_{file.source}".lstrip("-_")
-        name, is_new = cache.store(content, base_name, create=create)
-        if is_new and not create:
-            new_names.add(name)
-        return file.model_copy(update={"source": name})
+        return file.model_copy(update={"source": cache.plan(content, base_name)})
 
     secrets = [with_stored_name("secret", secret) for secret in config.secrets]
     configs = [with_stored_name("config", config_file) for config_file in config.configs]
-    return config.changed(secrets=secrets, configs=configs), new_names
+    return config.changed(secrets=secrets, configs=configs)
 
 
 def check_commands(

@@ -15,21 +15,12 @@ from typing import Any, NamedTuple
 
 from funker.project import last_applied, origins
 from funker.project.merge import ITEM_TYPES, Fields
+from funker.project.set_by import SetBy
 from funker.project.setting_items import Item, Unset, is_among, items_of, with_items
 from funker.spec import FunctionSpec, SpecError
 from funker.spec.access import FIELDS as ACCESS_FIELDS
 from funker.spec.environments import PROJECT_LABEL
 
-#: Stands among the options if one has made the function public up to release 0.4.0. The next
-#: deploy then closed the function, so neither keeping nor dropping that is safe to assume.
-_UNDECIDED = "public?"
-#: Precedes the key of a variable among the options, in a second entry, if `--env-file` has set it.
-_FROM_ENV_FILE = "file:"
-#: Likewise, if an option has opened the function in a command without a file. `funker init` may
-#: have copied it into a file since, whose owner expects that removing it there closes the function.
-_WITHOUT_FILE = "unfiled:"
-#: The prefixes of all entries for one item.
-PREFIXES = ("", _FROM_ENV_FILE, _WITHOUT_FILE)
 _OPENING_FIELDS = {*ACCESS_FIELDS} - {"allow_ips"}
 
 
@@ -41,7 +32,7 @@ class Removals(NamedTuple):
     env_file: Collection[str] | None = None
 
     def apply_to(self, item: Item, previous: Previous) -> bool:
-        is_replaced = self.env_file is not None and _FROM_ENV_FILE + item.key in previous.options
+        is_replaced = self.env_file is not None and previous.options.get(item.key) is SetBy.ENV_FILE
         return is_replaced or any(removal.matches(item) for removal in self.unset)
 
 
@@ -53,23 +44,20 @@ class Previous(NamedTuple):
 
     #: Texts that output has to mask are `Hidden`.
     settings: Mapping[str, Any] = {}
-    #: The keys of the items that options have set, and that no file has named since.
-    options: Collection[str] = ()
+    #: By key, the items that options have set, and that no file has named since.
+    options: Mapping[str, SetBy] = {}
 
     def without(self, fields: Collection[str]) -> Previous:
         settings = {name: value for name, value in self.settings.items() if name not in fields}
-        options = [key for key in self.options if key.rstrip("?").partition(".")[0] not in fields]
-        return Previous(settings, options)
+        return self._replace(settings=settings)
 
 
 class Outcome(NamedTuple):
     settings: dict[str, Any]
     #: The new `Previous.options`.
-    options: frozenset[str] = frozenset()
+    options: Mapping[str, SetBy] = {}
     #: The items that the deploy doesn't name.
     kept: Sequence[Item] = ()
-    #: Those of them that have opened the function without a file, if this deploy has one.
-    unfiled: Sequence[Item] = ()
 
     def explain(self, error: SpecError) -> bool:
         """Return whether the error is about a kept setting, and if so add a hint to it."""
@@ -85,15 +73,18 @@ def previous_of(spec: FunctionSpec) -> Previous:
     return Previous(settings, _unrecorded_options(spec, settings) if options is None else options)
 
 
-def _unrecorded_options(spec: FunctionSpec, settings: Fields) -> set[str]:
+def _unrecorded_options(spec: FunctionSpec, settings: Fields) -> dict[str, SetBy]:
     """Up to release 0.4.0, only the deploys of a project have recorded what came from options."""
     items = items_of(settings)
     paths = origins.recorded_flags(spec.labels)
     if paths is None and PROJECT_LABEL not in spec.labels:
         # Whatever opens the function may be from a file, whose edit has to close it.
-        return items.keys() - _OPENING_FIELDS
-    options = {key for key, item in items.items() if is_among(item, paths or ())}
-    return {_UNDECIDED if key == "public" else key for key in options}
+        return dict.fromkeys(items.keys() - _OPENING_FIELDS, SetBy.OPTION)
+    return {
+        key: SetBy.OPTION_FOR_ONE_DEPLOY if key == "public" else SetBy.OPTION
+        for key, item in items.items()
+        if is_among(item, paths or ())
+    }
 
 
 def decide(
@@ -109,8 +100,8 @@ def decide(
     Raises `SpecError` if `removals` contradict these.
     """
     in_file, in_flags = items_of(file or {}), items_of(flags)
-    named, unset = in_file | in_flags, removals.unset
-    for removal in unset:
+    named = in_file | in_flags
+    for removal in removals.unset:
         if any(map(removal.matches, in_file.values())):
             hint = "Remove it from the file, and deploy without this option."
             raise SpecError("unset", f"`{removal}`: funker.yaml sets that", hint=hint)
@@ -123,16 +114,14 @@ def decide(
         and not (is_among(item, named) or _is_excluded(item, named))
         and not removals.apply_to(item, previous)
     ]
-    options = {prefix + item.key for item in kept for prefix in PREFIXES}
-    options &= {*previous.options}
-    options |= in_flags.keys() - in_file.keys()
-    options |= {f"{_FROM_ENV_FILE}env.{name}" for name in removals.env_file or ()}
-    if _UNDECIDED in previous.options and "public" not in named and Unset("public") not in unset:
-        options.add(_UNDECIDED)
-    if file is None:
-        options |= {_WITHOUT_FILE + key for key in _OPENING_FIELDS if flags.get(key)}
-    unfiled = [item for item in kept if file is not None and _WITHOUT_FILE + item.key in options]
-    return Outcome(with_items(settings, kept), frozenset(options), kept, unfiled)
+    options = {item.key: set_by for item in kept if (set_by := previous.options.get(item.key))}
+    for key in in_flags.keys() - in_file.keys():
+        options[key] = SetBy.OPTION
+        if file is None and key in _OPENING_FIELDS and flags[key]:
+            options[key] = SetBy.OPTION_WITHOUT_FILE
+        elif key.startswith("env.") and key.removeprefix("env.") in (removals.env_file or ()):
+            options[key] = SetBy.ENV_FILE
+    return Outcome(with_items(settings, kept), options, kept)
 
 
 def _is_excluded(item: Item, named: Mapping[str, Item]) -> bool:
@@ -141,21 +130,21 @@ def _is_excluded(item: Item, named: Mapping[str, Item]) -> bool:
     return item.field.partition(".")[0] in ("replicas", "scale") and {"replicas", "scale"} <= groups
 
 
-def require_decided_access(name: str, outcome: Outcome) -> None:
-    """Raise `SpecError` unless somebody has said whether an open function stays open."""
-    for item in outcome.unfiled:
-        raise SpecError(
-            item.option,
-            f"{name} has `--{item.option}` from a command without its file, which lacks it",
-            hint=f"Add it to the file, repeat the option, or add `--unset {item.option}`.",
-        )
-    is_unasked = any(item.key == "public" for item in outcome.kept)
-    if _UNDECIDED in outcome.options or (is_unasked and "public" not in outcome.options):
-        raise SpecError(
-            "public",
-            f"{name} is public, and this deploy doesn't say whether it stays so",
-            hint="Add `--public` or `--no-public`. Later deploys keep that choice.",
-        )
+def require_decided_access(name: str, outcome: Outcome, *, has_file: bool) -> None:
+    """Raise `SpecError` if a deploy keeps a function open, although its user may not expect it."""
+    for item in outcome.kept:
+        set_by = outcome.options.get(item.key)
+        if (
+            set_by is SetBy.OPTION_FOR_ONE_DEPLOY
+            or (set_by is SetBy.OPTION_WITHOUT_FILE and has_file)
+            or (set_by is None and item.key == "public")
+        ):
+            closing = "--no-public" if item.key == "public" else f"--unset {item.option}"
+            raise SpecError(
+                item.option,
+                f"{name} has `--{item.option}`, and this deploy doesn't say whether that stays",
+                hint=f"Add `--{item.option}` or `{closing}`. Later deploys keep that choice.",
+            )
 
 
 def require_removable(unset: Collection[Unset], functions: Iterable[Previous]) -> None:

@@ -2,18 +2,19 @@
 
 The label is JSON, nested by field path. Unlike the function itself, it has the settings of the
 build, and lacks those that were detected. It leaves out what the function has anyway, such as its
-variables. Its entry `options` lists the items that no file has named, for `kept_options`.
+variables. Its entry `options` has a `SetBy` for each item that no file has named.
 """
 
 from __future__ import annotations
 
 import json
 import os
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 from typing import Any
 
 from funker.project.detection.functions import DETECTED_FIELDS
 from funker.project.merge import ITEM_TYPES, Fields
+from funker.project.set_by import SetBy
 from funker.spec import FunctionSpec
 from funker.spec.access import FIELDS as ACCESS_FIELDS
 from funker.spec.content import without_staged_secrets
@@ -44,7 +45,7 @@ _MACHINE_DEFAULTS = ("base", "registry")
 
 def label(
     settings: Fields,
-    options: Collection[str] = (),
+    options: Mapping[str, SetBy] = {},
     environ: Mapping[str, str] = os.environ,
     *,
     directory: str | None = None,
@@ -67,7 +68,9 @@ def label(
         recorded["dockerfile"] = _stored_path(recorded["dockerfile"], directory)
     if secrets := recorded.get(SECRETS_FIELD):
         recorded[SECRETS_FIELD] = [_stored_secret(secret, directory) for secret in secrets]
-    recorded[_OPTIONS] = sorted({*options} - unrecorded - {*_SKIPPED_CHECKS})
+    recorded[_OPTIONS] = {
+        key: options[key] for key in options.keys() - unrecorded - {*_SKIPPED_CHECKS}
+    }
     text = json.dumps(recorded, sort_keys=True, separators=(",", ":"), default=str)
     return {LABEL: text} if given else {}
 
@@ -98,9 +101,12 @@ def read(spec: FunctionSpec) -> dict[str, Any]:
     return settings | {name: live[name] for name in _LIVE_FIELDS if name in live}
 
 
-def options(labels: Mapping[str, str]) -> list[str] | None:
+def options(labels: Mapping[str, str]) -> dict[str, SetBy] | None:
     """Return the `options` of `label`. None if the last deploy hasn't recorded them."""
-    return (_stored(labels) or {}).get(_OPTIONS)
+    try:
+        return {key: SetBy(text) for key, text in json.loads(labels[LABEL])[_OPTIONS].items()}
+    except KeyError, ValueError, TypeError, AttributeError:  # missing, or edited by hand
+        return None
 
 
 def _stored(labels: Mapping[str, str]) -> dict[str, Any] | None:

@@ -17,7 +17,7 @@ def procfile_warnings(project: Project, selected: Sequence[DesiredFunction]) -> 
     for source in dict.fromkeys(function.config.source for function in selected):
         functions = [each for each in project.functions if each.config.source == source]
         procfile = Path(source or "", "Procfile")
-        if not (source and any(each.config.command for each in functions) and procfile.is_file()):
+        if not (source and procfile.is_file()):
             continue
         try:
             app = app_of(procfile.parent, {})

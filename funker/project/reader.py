@@ -41,7 +41,7 @@ from funker.project.copy_entries import DEV, Omission
 from funker.project.kept_options import NO_REMOVALS, Outcome, Previous, Removals
 from funker.project.merge import ITEM_TYPES, PAIR_PARSERS, Fields, merged, parse_item
 from funker.project.scope import ProjectScope
-from funker.project.setting_items import Item
+from funker.project.set_by import SetBy
 from funker.project.yaml_document import Document, FileError, Path_
 from funker.protocol.errors import FunkerError
 from funker.spec import (
@@ -169,10 +169,8 @@ class DesiredFunction(NamedTuple):
     project_secrets: tuple[str, ...] = ()
     #: Whether the function is in a project's file.
     is_in_file: bool = False
-    #: The keys of the `settings` that options have set, in this deploy or an earlier one.
-    options: Collection[str] = ()
-    #: The `settings` that are kept from earlier deploys.
-    kept: Sequence[Item] = ()
+    #: By key, the `settings` that options have set, in this deploy or an earlier one.
+    options: Mapping[str, SetBy] = {}
     dev_sections: _DevSections | None = None
     #: The resources of production that the entry of this copy doesn't name. `config` lacks them.
     omissions: tuple[Omission, ...] = ()
@@ -181,9 +179,9 @@ class DesiredFunction(NamedTuple):
     #: Set for an update, which keeps this version's image.
     running: FunctionSpec | None = None
 
-    def for_dev(self, target: DevTarget, warn: Callable[[str], object]) -> DesiredFunction:
+    def for_dev(self, target: DevTarget) -> DesiredFunction:
         """Return the copy for `dev` or `run`. Raises `FileError` or `SpecError`."""
-        return self.dev_sections.applied_to(self, target, warn) if self.dev_sections else self
+        return self.dev_sections.applied_to(self, target) if self.dev_sections else self
 
     @property
     def name(self) -> str:
@@ -320,13 +318,13 @@ def read_function(
     if previous is not None:
         applicable = {name: value for name, value in flags.items() if name not in ignored}
         outcome = _with_kept(
+            origin["name"],
             outcome.settings,
             previous.without(ignored),
             applicable,
             removals,
             own if layers else None,
         )
-        kept_options.require_decided_access(origin["name"], outcome)
     settings = {name: value for name, value in outcome.settings.items() if name not in ignored}
     # Detected settings aren't recorded with the others, so that the next deploy detects them again.
     fields = {**(detected or {}), **settings, **origin}
@@ -343,12 +341,12 @@ def read_function(
         settings,
         locate=locate,
         options=outcome.options,
-        kept=outcome.kept,
         dev_sections=dev,
     )
 
 
 def _with_kept(
+    name: str,
     settings: Fields,
     previous: Previous,
     flags: Fields,
@@ -356,7 +354,9 @@ def _with_kept(
     file: Fields | None,
 ) -> Outcome:
     settings = kept_options.with_attachments_of(file or {}, settings)
-    return kept_options.decide(settings, previous, flags=flags, removals=removals, file=file)
+    outcome = kept_options.decide(settings, previous, flags=flags, removals=removals, file=file)
+    kept_options.require_decided_access(name, outcome, has_file=file is not None)
+    return outcome
 
 
 def own_fields(source: str, environ: Mapping[str, str]) -> Fields:
@@ -494,9 +494,8 @@ def read_project(
         outcome = Outcome(fields)
         if keep and name in selected:
             outcome = _with_kept(
-                fields, previous.get(name, Previous()), own_flags, keep.removals, in_file
+                name, fields, previous.get(name, Previous()), own_flags, keep.removals, in_file
             )
-            kept_options.require_decided_access(name, outcome)
             fields = outcome.settings
         _check_name_at(document, ("functions", key), key)
         _check_name_at(document, (*environment_path, "suffix"), name)
@@ -522,7 +521,6 @@ def read_project(
                 locate,
                 is_in_file=True,
                 options=outcome.options,
-                kept=outcome.kept,
                 dev_sections=dev,
                 omissions=tuple(Omission(path, entry_path, resource) for resource in unnamed),
             )
@@ -762,7 +760,7 @@ class _Layer(NamedTuple):
         try:
             for file in as_texts(files, field="env-file"):
                 env_file = self.document.path.parent / file
-                variables |= parse_env_file(env_file, environ, warn=self.document.warnings.append)
+                variables |= parse_env_file(env_file, environ)
         except SpecError as error:
             raise _error_at(error, [self], ("env_file",)) from None
         inline_variables = settings.get("env") or {}
@@ -795,19 +793,13 @@ class _DevSections(NamedTuple):
     volumes: Sequence[Mount]
     ignored: Collection[str] = ()
 
-    def applied_to(
-        self, function: DesiredFunction, target: DevTarget, warn: Callable[[str], object]
-    ) -> DesiredFunction:
+    def applied_to(self, function: DesiredFunction, target: DevTarget) -> DesiredFunction:
         sections = [_Layer(document, (*path, DEV)) for document, path in self.layers]
         sections = [section for section in sections if section.document.has(section.path)]
-        entries: list[copies.Entry] = []
-        for section in sections:
-            document = section.document
-            variables = variables_in(document.path.parent, self.environ)
-            shown = len(document.warnings)
-            entries.append(section.entry(variables))
-            for warning in document.warnings[shown:]:
-                warn(warning)
+        entries = [
+            section.entry(variables_in(section.document.path.parent, self.environ))
+            for section in sections
+        ]
         entries = [self._applicable(entry) for entry in (*entries, copies.Entry(self.flags))]
         layers = [*self.layers, *sections]
         overrides = [entry.settings for entry in entries]

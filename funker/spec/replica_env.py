@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -21,6 +21,7 @@ from funker.spec.parse import dotenv
 from funker.spec.parse.masking import hidden
 from funker.spec.parse.templates import as_text, without_swarm
 from funker.spec.parse.text_files import MAX_SETTINGS_BYTES, TextError, read_text
+from funker.spec.parse.unset_variables import incomplete, problem_of
 from funker.spec.parse.values import SpecError
 from funker.spec.reserved_variables import HASH_SEED_VARIABLE, RESERVED_VARIABLES, SETTING_VARIABLES
 from funker.spec.settings_table import SETTINGS
@@ -100,35 +101,22 @@ def settings_of(variables: Mapping[str, str], mounts: Iterable[Mount] = ()) -> d
     return fields
 
 
-def parse_env(
-    items: Iterable[str],
-    environ: Mapping[str, str] = os.environ,
-    *,
-    warn: Callable[[str], object] = str,
-) -> dict[str, str]:
-    """Parse `NAME=VALUE`. A bare `NAME` takes its value from `environ`.
-
-    A bare name that isn't in `environ` is skipped, and reported to `warn`.
-    """
+def parse_env(items: Iterable[str], environ: Mapping[str, str] = os.environ) -> dict[str, str]:
+    """Parse `NAME=VALUE`. A bare `NAME` takes its value from `environ`. Raises `SpecError`."""
     variables: dict[str, str] = {}
-    for item in items:
-        name, value = parse_variable(item)
+    for name, value in map(parse_variable, items):
         if value is None and name not in environ:
-            warn(f"the variable {name} isn't set and is left out")
-        else:
-            variables[name] = hidden(environ[name]) if value is None else value
+            hint = f"Set it, or write `--env {name}=` for an empty value."
+            raise SpecError("env", problem_of([name]), hint=hint)
+        variables[name] = hidden(environ[name]) if value is None else value
     return variables
 
 
-def parse_env_file(
-    path: Path,
-    environ: Mapping[str, str] = os.environ,
-    *,
-    warn: Callable[[str], object] = str,
-) -> dict[str, str]:
+def parse_env_file(path: Path, environ: Mapping[str, str] = os.environ) -> dict[str, str]:
     """Read a file as Compose reads an `env_file`. A bare `NAME` takes its value from `environ`.
 
-    `warn` is called for unset variables. Raises `SpecError`, also if a value would lose a part.
+    Values that lack an unset variable are `Incomplete`. Raises `SpecError`, also if a value would
+    lose a part.
     """
     try:
         text = read_text(path, limit=MAX_SETTINGS_BYTES)
@@ -137,9 +125,8 @@ def parse_env_file(
         raise SpecError("env-file", error.message, hint=hint) from error
 
     variables: dict[str, str] = {}
-    warnings: list[str] = []  # an error replaces them
     try:
-        entries = [*dotenv.entries(text, environ, where=path, warn=warnings.append)]
+        entries = [*dotenv.entries(text, environ, where=path)]
     except SpecError as error:
         raise SpecError("env-file", error.message, hint=error.hint) from None
     for name, value, line in entries:
@@ -150,13 +137,10 @@ def parse_env_file(
         elif name in environ:
             variables[name] = environ[name]
         elif name.isupper() and name.isidentifier():
-            warnings.append(f"{path}: the variable {name} isn't set and is left out")
+            variables[name] = incomplete("", [name])
         else:  # it may be a further line of a secret, such as a key
-            warnings.append(
-                f"{path}:{line}: the line has no `=` and names no variable, so it is left out"
-            )
-    for warning in warnings:
-        warn(warning)
+            hint = "Write NAME=VALUE, and put a value of several lines in quotes."
+            raise SpecError("env-file", f"{path}:{line}: expected a variable", hint=hint)
     # In other env files, a placeholder is the swarm's template, as with `docker service create`.
     is_dotenv = path.name.startswith(".env")
     texts = {

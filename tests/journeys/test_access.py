@@ -359,6 +359,8 @@ def test_narrowed_access_stays_after_a_killed_deploy_and_is_undone_after_ctrl_c(
         app.until_settled(1, is_wide=False)
         planned = app.deploy(1, "narrow", "--dry-run", keep=True)
         assert (planned.code, "public: true → (default)" in planned.stdout) == (3, True), planned
+        planned = app.deploy(1, "wide", "--dry-run")
+        assert (planned.code, "access: without `--public`" in planned.stdout) == (3, True), planned
         assert app.deploy(1, "wide").code == 0
     app.until_settled(1, is_wide=True)
     assert [version.number for version in platform.backend.versions(app.name)] == [1]

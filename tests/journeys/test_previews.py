@@ -19,7 +19,6 @@ from ruamel.yaml import YAML
 from funker.admin import fleet_api
 from funker.cli.deploying.by_key import KeyTarget
 from funker.cli.fleet_client import FleetClient
-from funker.client.builtin_request import BuiltinRequest
 from funker.deploy import events
 from funker.deploy.request import DeployRequest
 from funker.project.reader import DesiredFunction
@@ -272,11 +271,6 @@ def of_branch(branch):
     return {"project": f"shop/preview/{branch}", "own": own}
 
 
-def send_deploy(ci, function):
-    config = function.config.model_dump(mode="json", exclude_defaults=True)
-    ci.send(BuiltinRequest(PREVIEW, "deploy", config=config, project=function.project, wait=True))
-
-
 def send_apply(ci, function, **forged_scope):
     def raise_failure(event):
         if isinstance(event, events.Failed):
@@ -290,8 +284,7 @@ def send_apply(ci, function, **forged_scope):
     target.apply(request, raise_failure)
 
 
-@pytest.mark.parametrize("send", [send_deploy, send_apply])
-def test_a_preview_key_cannot_change_anything_outside_its_previews(shop: Shop, send):
+def test_a_preview_key_cannot_change_anything_outside_its_previews(shop: Shop):
     ci = FleetClient(str(shop.key), shop.platform.environ)
     refused = [
         (forged("web", "shop", labels={}), "isn't for previews of|only deploys previews"),
@@ -317,7 +310,7 @@ def test_a_preview_key_cannot_change_anything_outside_its_previews(shop: Shop, s
     with closing(ci):
         for wanted, why in refused:
             with pytest.raises(FunkerError, match=why):
-                send(ci, wanted)
+                send_apply(ci, wanted)
         with pytest.raises(FunkerError, match=r"may not call funker\.fleet:deploy"):
             ci.send(fleet_api.begin("1", ["web"], scope=DEPLOY))
         with pytest.raises(FunkerError, match="isn't for previews"):

@@ -71,8 +71,8 @@ def program(platform):
 @on_both_backends
 def test_a_worker_runs_without_calls_and_only_a_working_version_replaces_it(platform, program):
     wrapped = WRAPPED.format("")
-    deployed = program.start("--worker", "--min", "0", "--idle", "1s", command=wrapped)
-    assert "runs as `--replicas 1`" in deployed.stderr
+    deployed = program.start("--worker", command=wrapped)
+    assert "created: 1 replica" in deployed.stderr
     assert "funker logs -f" in deployed.stderr
     assert "http://" not in deployed.stderr
 

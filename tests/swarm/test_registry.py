@@ -100,6 +100,36 @@ def test_an_unchanged_deploy_renews_the_nodes_login(
     assert funker.ok("call", name, "x=1").stdout.strip() == "2"
 
 
+@pytest.mark.parametrize("has_source", [True, False])
+def test_a_dry_run_predicts_the_deploy_that_pushes_a_local_image_and_pushes_nothing(
+    engine: DockerClient,
+    registry: str,
+    names: Names,
+    funker: Funker,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    has_source: bool,
+) -> None:
+    login = base64.b64encode(b"tester:secret").decode()
+    (tmp_path / "config.json").write_text(json.dumps({"auths": {registry: {"auth": login}}}))
+    monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path))
+    name = names("planned")
+    (source := tmp_path / name).mkdir()
+    (source / "handler.py").write_text(f"def handle(): return {name!r}\n")
+    funker.ok("build", source, "--tag", tag := local_image(name))
+    deploy = ["deploy", *([source] if has_source else ["--image", tag]), name]
+    funker.ok(*deploy, "--isolation", "process")
+    assert funker(*deploy, "--dry-run").code == 0
+
+    planned = funker(*deploy, "--registry", registry, "--dry-run")
+    assert (planned.code, "this node → a registry" in planned.stdout) == (3, True), planned
+    assert not engine.images.list(f"{registry}/{name}")
+    assert f"{name} updated" in funker.ok(*deploy, "--registry", registry).stderr
+
+    assert funker(*deploy, "--registry", registry, "--dry-run").code == 0
+    assert f"{name} unchanged" in funker.ok(*deploy, "--registry", registry).stderr
+
+
 def test_a_deploy_with_a_key_uses_the_controller_s_login(
     engine: DockerClient,
     registry: str,

@@ -53,7 +53,7 @@ def execute(
         raise UsageError("--tty: stdin or stdout isn't a terminal", hint="Leave it out.")
     has_terminal = is_on_terminal and tty is not False
     variables = {"TERM": os.environ.get("TERM", "xterm")} if has_terminal else {}
-    variables |= parse_env(env or (), warn=output.warn)
+    variables |= parse_env(env or ())
     one_off = OneOffCommand(arguments=command, variables=variables, has_terminal=has_terminal)
     backend = backend_of(ctx)
     with progress_handler(output.note):

@@ -91,9 +91,9 @@ def config_of(
             f"{name} was removed: the call runs without its variables, secrets and restrictions "
             "(set variables with -e)"
         )
-        variables = parse_env(env, warn=output.warn)
+        variables = parse_env(env)
     else:
-        variables = {**deployed.spec.env, **parse_env(env, warn=output.warn)}
+        variables = {**deployed.spec.env, **parse_env(env)}
         variables.pop("FUNKER_KEY_FILE", None)  # a deploy gives the function a key of its own
         settings |= {field: getattr(deployed.spec, field) for field in _KEPT_FIELDS}
         if environment := environments.read(deployed.labels):  # or its calls would reach production

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import os
-from dataclasses import replace
-from typing import TYPE_CHECKING
 
 import typer
 
@@ -12,15 +10,7 @@ from funker.cli import options, output
 from funker.cli.exit_codes import UsageError
 from funker.cli.function_options import UpdateOptions
 from funker.cli.output import Format
-from funker.cli.session import Session
-
-if TYPE_CHECKING:
-    from collections.abc import Collection
-
-    from funker.project.kept_options import Previous
-    from funker.project.merge import Fields
-    from funker.project.reader import DesiredFunction
-    from funker.project.setting_items import Unset
+from funker.cli.session import backend_of
 
 
 def update(
@@ -33,6 +23,7 @@ def update(
     check: options.Check = None,
     canary: options.Canary = None,
     message: options.Message = None,
+    key: options.DeployKey = None,
     show_secrets: options.ShowSecrets = False,
     format: options.Output = None,
     json: options.Json = False,
@@ -44,13 +35,10 @@ def update(
     """
     from funker.cli.author import deploy_metadata
     from funker.cli.deploying.report import Report
-    from funker.cli.deploying.target import BackendTarget, read_when_idle
-    from funker.deploy import update as updates
-    from funker.deploy.request import DeployRequest
-    from funker.deploy.workers.procfile_workers import other_workers
+    from funker.cli.deploying.target import open_target, read_when_idle
+    from funker.deploy.request import DeployRequest, NewSettings
     from funker.project import kept_options, origins
     from funker.spec.canary import parse_weight
-    from funker.spec.versions import NO_DEPLOY_INFO, version_from_labels
 
     output_format = options.resolve_format(format, json, default=Format.TABLE)
     settings = origins.marked_flags(flags.settings(), os.environ)
@@ -60,43 +48,24 @@ def update(
         raise UsageError("there is nothing to change", hint=hint)
     if not show_secrets:
         output.hide(origins.values_to_hide(settings, name, os.environ))
-    session: Session = ctx.obj
     ctx.with_resource(output.without_repeats())
-    target = BackendTarget(session.backend)
-    backend = target.backend
-    function = backend.find(name)
-    workers = other_workers(backend, backend.deployed(), [function.name]).known
-    names = [function.name, *workers]
-    previous = read_when_idle(target, names, wait=not dry_run)
+    target = open_target(ctx, key, removals.unset)
+    if not key:
+        name = backend_of(ctx).find(name).name
+    previous = read_when_idle(target, [name], wait=not dry_run)
     kept_options.require_removable(removals.unset, previous.values())
-    functions = updates.updated_app(
-        names, target.baseline.specs, settings | ({"checks": check} if check else {}), removals
-    )
-    version = version_from_labels(target.baseline.specs[function.name].labels)
-    code = version.about if version else NO_DEPLOY_INFO
     request = DeployRequest(
-        functions=functions,
-        about=replace(
-            deploy_metadata(message), commit=code.commit, subject=code.subject, app=code.app
-        ),
+        new_settings=NewSettings(name, settings | ({"checks": check} if check else {}), removals),
+        about=deploy_metadata(message),
         is_named=True,
         canary_weight=0.0 if canary is None else parse_weight(canary),
         dry_run=dry_run,
     )
-    report = Report(request, output_format, is_single=not workers, show_secrets=show_secrets)
-    exit_code = report.run(target)
-    if not exit_code:
-        _note_settings_of_file(functions[0], previous[function.name], settings, removals.unset)
-    raise typer.Exit(exit_code)
-
-
-def _note_settings_of_file(
-    function: DesiredFunction, previous: Previous, flags: Fields, unset: Collection[Unset]
-) -> None:
-    from funker.project.kept_options import named_by_file
-
-    if changed := named_by_file(previous, flags, unset):
+    report = Report(request, output_format, is_single=len(previous) <= 1, show_secrets=show_secrets)
+    if exit_code := report.run(target):
+        raise typer.Exit(exit_code)
+    if changed := kept_options.named_by_file(previous[name], settings, removals.unset):
         output.note(
-            f"The next deploy of {function.name} may restore {', '.join(changed)} from its "
-            "funker.yaml, so change the file, too."
+            f"The next deploy of {name} may restore {', '.join(changed)} from its funker.yaml, so "
+            "change the file, too."
         )

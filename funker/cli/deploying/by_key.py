@@ -19,7 +19,7 @@ from funker.deploy.baseline import Reading
 from funker.deploy.deployer import config_from_image
 from funker.deploy.parallel import parallel_map
 from funker.deploy.pipeline import build_spec, open_source, require_no_build_settings
-from funker.deploy.request import DeployRequest
+from funker.deploy.request import DeployRequest, NewSettings
 from funker.deploy.source_warnings import warnings_of
 from funker.images.source.reader import Source
 from funker.progress_log import progress_prefix, report_note, report_progress, report_warning
@@ -28,6 +28,7 @@ from funker.project.built import Built
 from funker.project.contents import require_no_secret_files
 from funker.project.kept_options import Previous
 from funker.project.reader import DesiredFunction
+from funker.project.set_by import SetBy
 from funker.protocol.errors import FunkerError
 from funker.protocol.key_permissions import DEPLOY, PREVIEW
 from funker.spec import FunctionConfig, SpecError
@@ -50,7 +51,10 @@ class KeyTarget:
         request = fleet_api.begin(self._id, names, scope=self._scope)
         begun = self._client.send(request, idempotent=True)
         previous = {
-            name: Previous(origins.with_marks(kept["settings"], kept["hidden"]), kept["options"])
+            name: Previous(
+                origins.with_marks(kept["settings"], kept["hidden"]),
+                {key: SetBy(text) for key, text in kept["options"].items()},
+            )
             for name, kept in begun["functions"].items()
         }
         return Reading(previous, begun["busy"])
@@ -62,7 +66,7 @@ class KeyTarget:
                 emit(events.Failed(entry, function.name))
             else:
                 entries.append(entry)
-        if not entries or len(entries) < len(request.functions):
+        if len(entries) < len(request.functions):
             return
         about = asdict(request.about)
         self._client.send(
@@ -71,6 +75,7 @@ class KeyTarget:
                 entries,
                 scope=self._scope,
                 project=request.project and request.project.model_dump(),
+                new_settings=request.new_settings and _to_json(request.new_settings),
                 named=request.is_named,
                 left_out=[*request.left_out],
                 canary_weight=request.canary_weight,
@@ -127,7 +132,7 @@ class KeyTarget:
             "built": built.model_dump(),
             "settings": settings,
             "hidden": hidden,
-            "options": [*function.options],
+            "options": function.options,
         }
 
     def _build_image(self, config: FunctionConfig, source: Source) -> tuple[FunctionConfig, Built]:
@@ -149,10 +154,19 @@ class KeyTarget:
         return config_from_image(spec).changed(**checks, user=config.user), built
 
 
+def _to_json(update: NewSettings) -> dict[str, object]:
+    flags, hidden = origins.without_marks(update.flags)
+    return {"name": update.name, "flags": flags, "hidden": hidden} | update.removals._asdict()
+
+
 def _require_no_contents(function: DesiredFunction) -> None:
     used = {("secret", secret.source) for secret in function.config.secrets}
     used |= {("config", config.source) for config in function.config.configs}
     if with_content := used & {*function.contents}:
         kind, name = min(with_content)
-        hint = "Write `external: true` here. An operator creates it and deploys the function once."
+        create = "funker secret create" if kind == "secret" else "docker config create"
+        hint = (
+            f"Write `{name}: {{external: true}}` under `{kind}s`. Without a key, run "
+            f"`{create} {name} FILE`, and deploy once."
+        )
         raise SpecError(kind, f"the content of {name} can't be deployed with a key", hint=hint)

@@ -65,7 +65,7 @@ class Report:
                 self._code = self._code or error.exit_code
             case Previewed(changes):
                 show_changes(changes, self.output_format, show_secrets=self.show_secrets)
-                self._has_changes = any(each.kind not in ("unchanged", "keep") for each in changes)
+                self._has_changes = any(each.is_change for each in changes)
             case Deployed(results):
                 self._results = results
                 self._show_results(results)
@@ -111,12 +111,13 @@ class Report:
 
     def _show_next_steps(self, result: Result) -> None:
         """Print the result of a single function, how to use it, and its next runs on stderr."""
-        (function,) = self.request.functions
-        name, config, endpoints = function.name, function.config, self._endpoints
+        endpoints = self._endpoints
         if endpoints is None or not result.is_usable:  # an error or a warning has said why
             output.note(result.summary)
             return
-        if function.running:
+        name = result.fields["name"]
+        config = next((function.config for function in self.request.functions), None)
+        if config is None:  # an update
             output.note(result.summary)
         elif config.worker:
             output.note(f"{result.summary}. Follow its output:")

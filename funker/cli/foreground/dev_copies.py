@@ -44,7 +44,7 @@ def select_copies(
         if command == "run" and not is_on_swarm:
             names = None
         target = DevTarget(harmless, f".{command}" if is_on_swarm else "", names)
-        functions = tuple(_marked(each.for_dev(target, warn)) for each in selection.functions)
+        functions = tuple(_marked(each.for_dev(target)) for each in selection.functions)
         for function in functions:
             output.hide_also(origins.values_to_hide(function.settings, function.name, os.environ))
         return selection._replace(functions=functions)

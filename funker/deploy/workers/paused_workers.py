@@ -38,11 +38,7 @@ def workers_of(backend: DeployBackend, app: FunctionSpec, declared: Collection[s
 @contextlib.contextmanager
 def holding(backend: DeployBackend, workers: Collection[str], deploy_id: str) -> Iterator[None]:
     """Hold the workers' records during the deploy of their app."""
-    taken = {*workers} - held_records.get().keys()
     with backend.operations.hold("deploy", *workers, deploy_id=deploy_id):
         for name in workers:
             held_records.get()[name].needs_recovery = True
         yield
-        # A program may deploy the workers with further requests, which start the new code.
-        for name in taken and taken & {*backend.pending_deploys()}:
-            held_records.get()[name].needs_recovery = False

@@ -5,7 +5,7 @@ A deployer uses a key for the admin API. An operator has access to the engine, a
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from typing import Any
 
 from funker.protocol.key_permissions import covers
@@ -16,7 +16,7 @@ from funker.spec.function import FunctionSettings
 from funker.spec.labels import is_internal_label
 from funker.spec.settings_table import SETTINGS
 from funker.spec.signature import LABEL as SIGNATURE
-lazy from funker.project.kept_options import PREFIXES, Previous
+lazy from funker.project.kept_options import Previous
 lazy from funker.project.setting_items import Item, items_of, with_items
 
 #: The config fields that deployers may set.
@@ -127,14 +127,9 @@ def _require_named(
 
 def readable(previous: Previous, secrets: Collection[str]) -> Previous:
     """Return the settings that a deployer needs in order to keep them: its own, and the build's."""
-    items = items_of(previous.settings)
-    told = {
-        key: item
-        for key, item in items.items()
-        if _is_deployers(item, secrets) or item.field in _BUILD_FIELDS
-    }
-    options = [key for key in previous.options if key in told or key not in items]
-    return Previous(with_items({}, told.values()), options)
+    return _with_only(
+        previous, lambda item: _is_deployers(item, secrets) or item.field in _BUILD_FIELDS
+    )
 
 
 def recorded(requested: Previous, previous: Previous, secrets: Collection[str]) -> Previous:
@@ -143,14 +138,16 @@ def recorded(requested: Previous, previous: Previous, secrets: Collection[str]) 
     An operator's next deploy keeps these settings, and builds with them on the operator's machine.
     So whatever the deployer may not set comes from `previous`.
     """
-    items: list[Item] = []
-    options: list[str] = []
-    for source, is_requested in ((previous, False), (requested, True)):
-        for key, item in items_of(source.settings).items():
-            if _is_deployers(item, secrets) == is_requested:
-                items.append(item)
-                options += {prefix + key for prefix in PREFIXES}.intersection(source.options)
-    return Previous(with_items({}, items), options)
+    own = _with_only(requested, lambda item: _is_deployers(item, secrets))
+    others = _with_only(previous, lambda item: not _is_deployers(item, secrets))
+    settings = with_items(others.settings, items_of(own.settings).values())
+    return Previous(settings, {**others.options, **own.options})
+
+
+def _with_only(previous: Previous, is_wanted: Callable[[Item], bool]) -> Previous:
+    items = {key: item for key, item in items_of(previous.settings).items() if is_wanted(item)}
+    options = {key: set_by for key, set_by in previous.options.items() if key in items}
+    return Previous(with_items({}, items.values()), options)
 
 
 def _is_deployers(item: Item, secrets: Collection[str]) -> bool:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import threading
 import time
+from dataclasses import replace
 from typing import Any, ClassVar
 
 from pydantic import Field
@@ -12,6 +13,7 @@ from funker.backends.route_conflicts import require_free_address
 from funker.deploy import deployed_environment, events
 from funker.project.built import Built
 from funker.project.scope import ProjectScope
+from funker.project.set_by import SetBy
 from funker.protocol.errors import FunkerError
 from funker.protocol.key_permissions import FLEET
 from funker.reconciler.api.context import FleetContext, FleetRequest
@@ -24,9 +26,11 @@ from funker.spec.export import Difference, export_settings
 from funker.spec.reserved_names import check_function_name
 from funker.spec.versions import DeployInfo, deploy_id_at
 from funker.util.redaction import MASK
-lazy from funker.deploy.request import DeployRequest
+lazy from funker.deploy.request import DeployRequest, NewSettings
 lazy from funker.project import origins
+lazy from funker.project.kept_options import Removals
 lazy from funker.project.reader import DesiredFunction
+lazy from funker.project.setting_items import Unset
 
 #: Maximum seconds for which the response to `deploy` waits for the validation, so that a
 #: misspelled image name is reported to the caller.
@@ -43,9 +47,8 @@ class _DeployRequest(FleetRequest):
 
 
 class _NewVersions(_DeployRequest):
-    """The fields of `DeployInfo`, and whether the functions were named explicitly."""
+    """The fields of `DeployInfo`."""
 
-    named: bool = True
     message: str = ""
     commit: str = ""
     subject: str = ""
@@ -72,12 +75,8 @@ class Deploy(_NewVersions):
     do = "deploy"
     config: FunctionConfig
     wait: bool = False
-    #: The human-readable image name.
-    image_name: str = ""
-    #: The value of the function's project label.
-    project: str = ""
     deploy_id: str = Field(default="", max_length=64)
-    #: The workers that stop for a `stop-first` release command, and whether each is deployed next.
+    #: By name, the workers that stop for a `stop-first` release command.
     workers: dict[str, bool] = Field(default_factory=dict)
 
     def handle(self, fleet: FleetContext) -> object:
@@ -102,8 +101,7 @@ class Deploy(_NewVersions):
                 raise received[0].error
             return {"name": name, "created": created}
         result = deploys[name].replicas.result()
-        if result is None:
-            raise FunkerError(f"{name} was not changed: this version of it was rolled back")
+        assert result is not None  # only a deploy that doesn't name a function may skip it
         # A caller that groups its deploys gets the error apart. Others get it among the warnings.
         if result.url_error and self.deploy_id:
             return {**result.fields, "warnings": result.warnings, "url_error": result.url_error}
@@ -113,22 +111,15 @@ class Deploy(_NewVersions):
         config, key = self.config, self.key_type(fleet, self.by)
         # The origins of the texts are unknown, so they count as hidden.
         settings = origins.marked(export_settings(config), config)
-        built = Built(image_name=self.image_name or config.image or "")
-        function = DesiredFunction(config.name, config, settings, self.project, built=built)
+        built = Built(image_name=config.image or "")
+        function = DesiredFunction(config.name, config, settings, built=built)
         return DeployRequest(
-            functions=[key.authorize(function, is_named=self.named)],
+            functions=[key.authorize(function, is_named=True)],
             about=self.metadata(self.deploy_id or deploy_id_at(time.time())),
-            is_named=self.named,
-            deployed_next=[worker for worker, is_next in self.workers.items() if is_next],
-            left_out=[worker for worker, is_next in self.workers.items() if not is_next],
+            is_named=True,
+            left_out=self.workers,
             precondition=key.recheck,
         )
-
-
-class DeployPreview(Deploy):
-    """Deploy a function of a preview. `project` is its full name, such as `shop/preview/42`."""
-
-    key_type = PreviewKey
 
 
 class Begin(_DeployRequest):
@@ -159,7 +150,21 @@ class _Entry(Value):
     built: Built
     settings: dict[str, Any]
     hidden: tuple[str, ...]
-    options: tuple[str, ...]
+    options: dict[str, SetBy]
+
+
+class _NewSettings(Value):
+    """A `NewSettings`. `hidden` has the paths of the flags that output has to mask."""
+
+    name: str
+    flags: dict[str, Any]
+    hidden: tuple[str, ...]
+    unset: tuple[tuple[str, str], ...]
+    env_file: tuple[str, ...] | None
+
+    def parsed(self) -> NewSettings:
+        removals = Removals([Unset(*each) for each in self.unset], self.env_file)
+        return NewSettings(self.name, origins.with_marks(self.flags, self.hidden), removals)
 
 
 class Apply(_NewVersions):
@@ -167,7 +172,9 @@ class Apply(_NewVersions):
 
     do = "apply"
     id: str
-    functions: tuple[_Entry, ...] = Field(min_length=1)
+    functions: tuple[_Entry, ...]
+    new_settings: _NewSettings | None = None
+    named: bool = True
     project: ProjectScope | None = None
     left_out: tuple[str, ...] = ()
     canary_weight: float = Field(default=0.0, ge=0, le=1)
@@ -179,17 +186,9 @@ class Apply(_NewVersions):
         key = self.key_type(fleet, self.by)
         if self.prune:
             key.require_pruning()
-        functions = []
-        for entry in self.functions:
-            try:
-                functions.append(key.authorize(self._function(entry), is_named=self.named))
-            except FunkerError as error:
-                log.add(events.to_json(events.Failed(error, entry.config.name)))
-        if len(functions) < len(self.functions):
-            log.finish()
-            return {}
         request = DeployRequest(
-            functions=functions,
+            functions=[*map(self._function, self.functions)],
+            new_settings=self.new_settings.parsed() if self.new_settings else None,
             about=self.metadata(),
             project=self.project,
             is_named=self.named,
@@ -199,8 +198,23 @@ class Apply(_NewVersions):
             prune=self.prune,
             precondition=key.recheck,
         )
+        try:
+            request = baseline.completed(request)
+        except FunkerError as error:  # as an event, it keeps its exit code
+            log.add(events.to_json(events.Failed(error)))
+            log.finish()
+            return {}
+        functions = []
+        for function in request.functions:
+            try:
+                functions.append(key.authorize(function, is_named=self.named))
+            except FunkerError as error:
+                log.add(events.to_json(events.Failed(error, function.name)))
+        if not functions or len(functions) < len(request.functions):
+            log.finish()
+            return {}
         fleet.deploys.start(
-            baseline.completed(request),
+            replace(request, functions=functions),
             lambda event: log.add(events.to_json(self._visible(event))),
             log,
             outlives_call=True,
@@ -225,6 +239,8 @@ class Apply(_NewVersions):
 
 class ApplyPreview(Apply):
     key_type = PreviewKey
+    #: A preview key inherits no setting, so it can't update a function.
+    new_settings: None = None
 
     def handle(self, fleet: FleetContext) -> object:
         # Without a label, the caller's list of `owners` would decide what is pruned.
@@ -259,29 +275,20 @@ class Progress(_DeployRequest):
 
 
 class RmPreview(FleetRequest):
-    """Remove a preview's functions, except those in `keep`.
-
-    Returns the `removed` function names, `warnings`, and the `urls` of the remaining functions.
-    """
+    """Remove a preview. Returns the `removed` function names, and `warnings`."""
 
     do = "rm"
     requires_remote_deploy = True
     environment: str = Field(pattern=r"^[^/]+/[^/]+/.+$")
-    keep: tuple[str, ...] = ()
     by: str = ""
 
     def handle(self, fleet: FleetContext) -> object:
         fleet.require_preview_permission(self.by, self.environment)
         for name, deploy in [*fleet.deploys.latest.items()]:
-            if deploy.project == self.environment and name not in self.keep:
+            if deploy.project == self.environment:
                 with fleet.backend.operations.hold("removal", name):  # ends a running deploy
                     fleet.deploys.cancel(name)
         functions = deployed_environment.functions_of(self.environment, fleet.backend.deployed())
         functions = {name: spec for name, spec in functions.items() if is_preview(spec.labels)}
-        warnings = deployed_environment.remove(fleet.backend, functions, keep=self.keep)
-        urls = deployed_environment.urls(fleet.backend, self.environment) if self.keep else []
-        return {
-            "removed": sorted(functions.keys() - {*self.keep}),
-            "warnings": warnings,
-            "urls": urls,
-        }
+        warnings = deployed_environment.remove(fleet.backend, functions)
+        return {"removed": sorted(functions), "warnings": warnings}

@@ -36,7 +36,6 @@ from funker.reconciler.api.deploy_requests import (
     Begin,
     BeginPreview,
     Deploy,
-    DeployPreview,
     Progress,
     RmPreview,
 )
@@ -144,8 +143,5 @@ REQUESTS: Mapping[str, type[FleetRequest]] = {
 #: The requests of each restricted scope. A key can be granted a scope instead of the entire API.
 SCOPES: Mapping[str, Mapping[str, type[FleetRequest]]] = {
     DEPLOY: {request.do: request for request in (Deploy, Begin, Apply, Progress)},
-    PREVIEW: {
-        request.do: request
-        for request in (DeployPreview, BeginPreview, ApplyPreview, Progress, RmPreview)
-    },
+    PREVIEW: {request.do: request for request in (BeginPreview, ApplyPreview, Progress, RmPreview)},
 }

@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
+from funker.spec.parse.unset_variables import problem_of
 from funker.spec.parse.values import SpecError, as_texts, parse_entries
 
 #: The two settings that are lists of named items.
@@ -74,16 +75,17 @@ class BuildOptions:
     static_fallback: str = ""
 
     @classmethod
-    def from_fields(
-        cls, fields: Mapping[str, Any], environ: Mapping[str, str], *, warn: Callable[[str], object]
-    ) -> BuildOptions:
-        """Return the options of a `FunctionConfig`. Bare arguments get values from `environ`."""
+    def from_fields(cls, fields: Mapping[str, Any], environ: Mapping[str, str]) -> BuildOptions:
+        """Return the options of a `FunctionConfig`. Bare arguments get values from `environ`.
+
+        Raises `SpecError` if one is missing there.
+        """
         args: dict[str, str] = {}
         for name, value in map(parse_build_arg, fields[ARGS_FIELD]):
             if value is None and name not in environ:
-                warn(f"--build-arg: the variable {name} isn't set and is left out")
-            else:
-                args[name] = environ[name] if value is None else value
+                hint = f"Set it, or add `--build-arg {name}=VALUE` or `--unset build-arg={name}`."
+                raise SpecError("build-arg", problem_of([name]), hint=hint)
+            args[name] = environ[name] if value is None else value
         return cls(
             dockerfile=fields["dockerfile"] or "",
             args=args,

@@ -153,5 +153,5 @@ def test_a_deploy_refuses_to_build_without_a_kept_argument(
     assert run_cli("deploy", ".", "--build-arg", "MOTTO")[0] == 0
     monkeypatch.delenv("MOTTO")
     code, _, err = run_cli("deploy", ".")
-    assert (code, "MOTTO is kept, and its variable isn't set" in err) == (2, True)
+    assert (code, "`--unset build-arg=MOTTO`" in err) == (2, True)
     assert run_cli("deploy", ".", "--build-arg", "MOTTO=other")[0] == 0

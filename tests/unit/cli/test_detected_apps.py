@@ -257,6 +257,12 @@ def test_a_procfile_that_differs_from_the_written_file_gets_a_warning(run_cli, o
     assert (code, warning in err, "Procfile" in err) == (0, True, bool(warning))
 
 
+def test_an_entry_with_only_a_source_is_told_that_its_procfile_does_not_apply(run_cli):
+    write({"Procfile": PROCFILE, "funker.yaml": "functions: {admin: {source: .}}"})
+    code, _, err = run_cli("deploy")
+    assert (code, "no function has the `command` of `web`" in err) == (2, True), err
+
+
 def test_init_names_the_processes_that_a_dockerfile_leaves_out(run_cli):
     write({"Procfile": PROCFILE, "Dockerfile": "FROM scratch\nEXPOSE 80"})
     assert "of the Procfile don't run: `release`, `mail`" in run_cli("init")[2]

@@ -160,7 +160,11 @@ def test_a_function_of_an_earlier_release_gets_no_canary_for_lack_of_the_label(
     deploy = app("env: {A: written}")
     run_cli(*deploy)
     del running_backend.specs["app"].labels[origins.LABEL]
-    assert "app unchanged" in run_cli(*deploy, "--canary", "10%")[2]
+    assert run_cli(*deploy, "--canary", "10%")[0] == 0
+    assert ("app--next" in running_backend.specs, len(running_backend.versions("app"))) == (
+        False,
+        1,
+    )
 
 
 @pytest.mark.parametrize("value", [f'A b,"{MARKER}"=\\x', f"a{MARKER}" + "-long" * 500 + MARKER])

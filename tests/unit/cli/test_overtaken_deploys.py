@@ -62,7 +62,7 @@ def earlier_deploy(deploy, fake_backend, monkeypatch):
 
         def begin_earlier(self, backend):
             original(self, backend)
-            self.started -= 1
+            self._started -= 1
 
         with monkeypatch.context() as patch:
             patch.setattr(Baseline, "__init__", begin_earlier)

@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from funker.admin import fleet_api
+from funker.backends.models import PreparedImage
 from funker.deploy.ownership import owner_of
 from funker.protocol.errors import FunctionError
 from funker.protocol.key_permissions import DEPLOY, PREVIEW, PRUNE, Key
@@ -192,6 +193,126 @@ def test_a_dry_run_shows_the_changes_and_makes_none(shop, kind, key):
     assert shop.app == before
 
 
+LOCAL, REBUILT = (f"sha256:{digit * 64}" for digit in "ab")
+PUSHED = f"registry.example/app@sha256:{'c' * 64}"
+
+
+@pytest.mark.parametrize("tag", ["funker/app:0123456789ab", "app:latest"])
+@pytest.mark.parametrize("first", [LOCAL, PUSHED])
+@pytest.mark.parametrize("second", [LOCAL, REBUILT, PUSHED])
+@with_and_without_a_key
+def test_a_dry_run_predicts_whether_a_deploy_replaces_the_image(
+    shop, monkeypatch, tag, first, second, key
+):
+    for image, words in ((first, ()), (second, ("--dry-run", *key))):
+        prepared = PreparedImage(image=image, image_name=tag)
+        for method in ("prepare", "prepare_existing"):
+            monkeypatch.setattr(shop.backend, method, lambda *_, result=prepared, **__: result)
+        code, _, _ = shop.run("deploy", *KINDS["directory"], *words)
+    assert shop.app.image == first
+    shop.deploy("directory", *key)
+    assert code == (0 if shop.app.image == first else 3)
+    assert shop.app.image == second or (tag.startswith("funker/") and second != PUSHED)
+
+
+@with_and_without_a_key
+def test_unchanged_code_gets_no_canary(shop, key):
+    shop.deploy("project", "--timeout", "7s")
+    shop.file.write_text(PROJECT + "defaults: {timeout: 7s}\n")  # changes only Funker's labels
+    shop.deploy("project", *key, "--canary", "10%")
+    assert "app--next" not in shop.backend.deployed()
+
+
+@with_and_without_a_key
+def test_an_update_changes_an_app_and_its_workers_and_keeps_their_commit(shop, key, monkeypatch):
+    monkeypatch.setattr("funker.images.source.git_command.commit_of", lambda *_, **__: "abc1234")
+    Path("other/handler.py").unlink()
+    Path("other/Procfile").write_text("web: python3 -m http.server\nworker: sleep 9\n")
+    shop.deploy("directory", "-e", "A=1", "--no-url-check", *MOUNT)
+    for words in (("-e", "B=2"), ("--unset", "env=A")):
+        code, _, err = shop.run("update", "app", *key[:2], "--no-url-check", *words)
+        assert code == 0, err
+    for name in ("app", "app-worker"):
+        newest = shop.backend.versions(name)[0]
+        assert (newest.spec.env, newest.about.commit) == ({"B": "2"}, "abc1234")
+        assert [mount.target for mount in newest.spec.mounts] == ["/data"]
+
+
+@pytest.mark.parametrize(
+    ("words", "message"),
+    [
+        (("app", "--mount", "source=other,target=/other"), "only an operator can set this"),
+        (("app", "--may-call", "add"), "only an operator can set this"),
+        (("app", "--label", "team=b"), "only an operator can set team"),
+        (("app", "--secret", "operators"), "isn't available to this key"),
+        (("app", "--unset", "mount=/data"), "exclude each other"),
+        (("app", "--unset", "label=team"), "there is nothing of that name"),
+        (("app", "--worker"), "the image is built for another kind of code"),
+        (("missing", "-e", "A=1"), "missing isn't deployed"),
+    ],
+)
+def test_an_update_with_a_key_has_the_limits_of_a_deploy(shop, controller, words, message):  # noqa: F811
+    shop.deploy("directory", "--label", "team=marker", "--mount", "source=marker,target=/data")
+    before = shop.app
+    code, _, err = shop.run("update", *words, *KEY[:2])
+    assert (code, message in err) == (127 if "missing" in words else 2, True), err
+    assert shop.app == before
+    assert "marker" not in json.dumps(controller.responses)
+
+
+def test_a_preview_is_refused_if_a_key_gets_its_name_during_the_pull(shop, monkeypatch):
+    keys, prepare = [], shop.backend.prepare_existing
+
+    def pull(*arguments, **options):
+        keys.append(Key("app-1", "", token="hash"))
+        return prepare(*arguments, **options)
+
+    monkeypatch.setattr(shop.backend, "prepare_existing", pull)
+    monkeypatch.setattr(shop.backend, "keys", lambda: keys)
+    assert "app-1 is the name of a key" in shop.deploy("preview", *KEY, code=2)
+    assert (len(keys), "app-1" in shop.backend.deployed()) == (1, False)
+
+
+def test_a_preview_key_updates_no_function(shop, controller):  # noqa: F811
+    shop.deploy("preview")
+    controller.run(fleet_api.begin("id", ["app-1"], scope=PREVIEW).call())
+    update = {"name": "app-1", "flags": {}, "hidden": [], "unset": [], "env_file": None}
+    with pytest.raises(FunctionError, match=r"new.settings"):
+        controller.run(fleet_api.apply("id", [], scope=PREVIEW, new_settings=update).call())
+
+
+@with_and_without_a_key
+def test_a_project_replaces_another_owner_s_function_only_by_name(shop, key):
+    shop.deploy("project")
+    shop.file.write_text(PROJECT.replace("shop", "mall") + "environments: {qa: {}}\n")
+    assert "app belongs to the project shop" in shop.deploy("project", *key, code=2)
+    shop.deploy("project", *key, "app")
+    assert "app belongs to the project mall" in shop.deploy(
+        "project", *key, "app", "--environment", "qa", code=2
+    )
+    assert owner_of(shop.app.labels) == ("mall", "", "")
+
+
+@pytest.mark.parametrize("command", [("deploy", "other"), ("update",)])
+@pytest.mark.parametrize(
+    ("words", "message"),
+    [
+        (("--max", "3"), "a worker gets no calls to scale by"),
+        (("--env", "UNSET"), "the variable UNSET isn't set"),
+        (("--env-file", "bare"), "the variable UNSET isn't set"),
+        (("--env-file", "inner"), "the variable UNSET isn't set"),
+        (("--env-file", "stray"), "stray:2: expected a variable"),
+    ],
+)
+def test_an_option_that_would_be_ignored_is_refused(shop, command, words, message):
+    for name, text in {"bare": "UNSET", "inner": "A=${UNSET}", "stray": "A=1\nsecond"}.items():
+        Path(name).write_text(text)
+    shop.deploy("directory", "--worker", "--command", "sleep 9")
+    before = shop.app
+    code, _, err = shop.run(*command, "app", *words)
+    assert (code, message in err, shop.app) == (2, True, before), err
+
+
 @with_and_without_a_key
 def test_a_canary_gets_the_kept_options(shop, key, monkeypatch):
     monkeypatch.setattr("funker.deploy.apply.watch_canaries", lambda *_: ())
@@ -294,9 +415,9 @@ def test_after_the_upgrade_removing_public_from_the_file_closes_the_function(sho
 def test_a_file_has_to_confirm_what_was_opened_without_it(shop, command, opening):
     shop.deploy("directory")
     assert shop.run(*command, *opening)[0] == 0
-    unset = ("--unset", opening[0].removeprefix("--"))
-    assert " ".join(unset) in shop.deploy("project", code=2)
-    assert ", private" in shop.deploy("project", *unset)
+    closing = "--no-public" if opening == ("--public",) else "--unset public-path"
+    assert closing in shop.deploy("project", code=2)
+    assert ", private" in shop.deploy("project", *closing.split())
     shop.deploy("project", *opening)
     assert "public" in shop.deploy("project")
 

@@ -76,10 +76,10 @@ def test_a_file_names_the_dockerfile_from_the_source_and_a_flag_from_the_current
 )
 def test_arguments_have_the_forms_of_compose(written):
     config = function(f"build_args: {written}").config
+    with pytest.raises(SpecError, match="the variable UNSET isn't set"):
+        open_source(config)
+    config = config.changed(build_args=config.build_args[:-1])
     assert open_source(config).options.args == {"A": "1", "FROM_SHELL": VALUE, "COLOUR": "red"}
-    assert warnings_of(lambda: open_source(config)) == [
-        "--build-arg: the variable UNSET isn't set and is left out"
-    ]
 
 
 def test_arguments_and_secrets_are_merged_by_name():

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from funker.project.reader import Project, find, read_function, read_project
+from funker.project.reader import Project, find, read_function, read_project, require_variables
 from funker.project.yaml_document import MAX_VALUES, Document, FileError
 from funker.spec import FunctionConfig
 
@@ -174,9 +174,8 @@ def test_an_env_file_names_its_unset_variables(
             env_file: thumb.env
             env: [A]
     """
-    loaded = project(text)
-    assert [*loaded.warnings] == ["thumb.env: the variable FILED isn't set and is left out"]
-    assert loaded.functions[0].config.env == {"A": "1", "QUOTED": "x"}
+    with pytest.raises(FileError, match="the variable FILED isn't set"):
+        require_variables(project(text).functions)
 
 
 @pytest.mark.parametrize(

@@ -292,13 +292,15 @@ def test_a_wrong_field_is_named(fields: dict[str, Any], field: str) -> None:
 
 def test_variables_are_pairs_or_names_taken_from_the_environment() -> None:
     environ = {"HOME": "/root", "LANG": "C"}
-    assert parse_env(["A=1", "B=x=y", "HOME", "NONE"], environ) == {
+    assert parse_env(["A=1", "B=x=y", "HOME"], environ) == {
         "A": "1",
         "B": "x=y",
         "HOME": "/root",
     }
     with pytest.raises(SpecError, match="env"):
         parse_env(["=x"], environ)
+    with pytest.raises(SpecError, match="the variable NONE isn't set"):
+        parse_env(["NONE"], environ)
 
 
 def test_a_file_of_variables_is_read_as_compose_reads_it(tmp_path: Path) -> None:

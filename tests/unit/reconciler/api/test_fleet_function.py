@@ -6,7 +6,6 @@ import asyncio
 import functools
 import json
 import threading
-import time
 from concurrent.futures import ThreadPoolExecutor, wait
 from typing import Any, NoReturn
 
@@ -15,23 +14,22 @@ import pytest
 from funker.backends.errors import (
     AddressTaken,
     BackendError,
-    NameTaken,
     NoController,
     NoPolicy,
     Overtaken,
 )
 from funker.backends.models import DeployedFunction, Deployment, LogLine, PreparedImage
 from funker.backends.operations.held import require_held
-from funker.deploy import deployed_environment
 from funker.images.registry import PushError
 from funker.project import last_applied, origins
+from funker.project.set_by import SetBy
 from funker.protocol.errors import FunctionNotFound, FunkerError
-from funker.protocol.key_permissions import Key
 from funker.protocol.messages import Call
 from funker.reconciler.api import deploy_requests, fleet_function, function_requests
 from funker.reconciler.api.context import FleetContext
 from funker.reconciler.api.fleet_function import FleetFunction
 from funker.spec import FunctionSpec, SpecError
+from funker.spec.access import Access
 from funker.spec.canary import LABEL
 from funker.spec.environments import PROJECT_LABEL, EnvironmentLabel
 from funker.spec.labels import UNPUSHED_LABEL
@@ -87,6 +85,9 @@ class FakeBackend:
 
     def deployed(self) -> dict[str, FunctionSpec]:
         return self.specs
+
+    def access(self, name: str) -> Access:
+        return Access.of(self.specs[name])
 
     def deployed_spec(self, name: str) -> FunctionSpec | None:
         return self.specs.get(name)
@@ -303,8 +304,9 @@ def test_a_deployer_can_t_take_the_address_of_another_function(fleet: FleetHarne
 def test_a_deploy_with_a_key_keeps_the_operator_s_last_applied_options(fleet: FleetHarness) -> None:
     """Otherwise the operator's deploy would silently remove the settings."""
     options = {"user": "1000", "timeout": "5s"}
+    set_by = dict.fromkeys(options, SetBy.OPTION)
     fleet.backend.specs["sub"] = FunctionSpec(
-        name="sub", image=DIGEST, **options, labels=last_applied.label(options, options)
+        name="sub", image=DIGEST, **options, labels=last_applied.label(options, set_by)
     )
     fleet.deploy()
     fleet.wait_for_deploy()
@@ -312,7 +314,7 @@ def test_a_deploy_with_a_key_keeps_the_operator_s_last_applied_options(fleet: Fl
     assert last_applied.read(spec).items() >= {"user": "1000"}.items()
     assert ("timeout" in last_applied.read(spec), last_applied.options(spec.labels)) == (
         False,
-        ["user"],
+        {"user": SetBy.OPTION},
     )
 
 
@@ -342,10 +344,10 @@ def test_a_deploy_with_a_key_stores_the_commit_and_its_subject(fleet):
 def test_a_caller_who_may_only_deploy_gets_the_result(fleet: FleetHarness) -> None:
     send = functools.partial(fleet.send, function=fleet_function.DEPLOY)
     config = {"name": "sub", "image": f"reg/sub@{DIGEST}"}
-    done = send("deploy", config=config, wait=True, by="root", message="v2", image_name="sub:2")
+    done = send("deploy", config=config, wait=True, by="root", message="v2")
     assert (done["name"], done["outcome"], done["replicas"]) == ("sub", "created", 1)
     assert (fleet.backend.about.by, fleet.backend.about.message) == ("ci", "v2")
-    assert fleet.backend.deployed_specs[0].image_name == "sub:2"
+    assert fleet.backend.deployed_specs[0].image_name == config["image"]
     for do in ("ls", "rm", "secret_set"):
         with pytest.raises(SpecError, match=r"isn't one of deploy, begin, apply, progress$"):
             send(do)
@@ -490,58 +492,8 @@ def test_a_logs_reply_has_the_newest_lines_that_fit(
     assert fleet.send("logs", name="add")["until"] == log["until"]
 
 
-@pytest.mark.parametrize("project", ["other", "/staging", ""])
-def test_a_project_s_deploy_replaces_another_owner_s_function_only_by_name(
-    fleet: FleetHarness, project: str
-) -> None:
-    fleet.backend.specs["sub"] = FunctionSpec(
-        name="sub", image=DIGEST, labels={PROJECT_LABEL: "shop"}
-    )
-    request = {"config": {"name": "sub", "image": "sub:2"}, "project": project, "wait": True}
-    with pytest.raises(NameTaken, match="sub belongs to the project shop"):
-        fleet.send("deploy", named=False, **request)
-    assert not fleet.backend.deployed_specs
-    fleet.send("deploy", named=True, **request)
-    assert fleet.backend.deployed_specs[0].labels[PROJECT_LABEL] == (project or "shop")
-
-
-def test_an_environment_doesn_t_replace_production_even_by_name(fleet: FleetHarness) -> None:
-    fleet.backend.specs["sub"] = FunctionSpec(
-        name="sub", image=DIGEST, labels={PROJECT_LABEL: "shop"}
-    )
-    config = {"name": "sub", "image": "sub:2"}
-    with pytest.raises(NameTaken, match="sub belongs to the project shop"):
-        fleet.send("deploy", named=True, config=config, project="shop/staging", wait=True)
-    assert not fleet.backend.deployed_specs
-
-
 def test_a_deployer_can_t_take_the_controller_s_names(fleet: FleetHarness) -> None:
     with pytest.raises(SpecError, match="funker is reserved"):
         fleet.deploy(name="funker")
     with pytest.raises(SpecError, match="funker-store is reserved"):
         fleet.send("secret_set", name="funker-store", value="eA==")
-
-
-def test_a_preview_is_refused_if_a_key_gets_its_name_during_the_pull(
-    fleet: FleetHarness, monkeypatch
-):
-    keys = [Key("ci", "", call=(fleet_function.PREVIEW,))]
-    prepare = fleet.backend.prepare_existing
-
-    def pull(*arguments, **options):
-        keys.append(Key("web-1", "", token="hash"))
-        return prepare(*arguments, **options)
-
-    monkeypatch.setattr(fleet.backend, "prepare_existing", pull)
-    monkeypatch.setattr(fleet.backend, "keys", lambda: keys, raising=False)
-    monkeypatch.setattr(fleet.backend, "preview_host", str, raising=False)
-    monkeypatch.setattr(deployed_environment, "claim_preview_name", lambda *_: None)
-    expires = int(time.time()) + 60
-    label = EnvironmentLabel("shop", "preview/1", "-1", ("web",), branch="1", expires=expires)
-    config = {"name": "web-1", "image": "web:1", "may_call": [], "labels": label.label()}
-    with pytest.raises(NameTaken, match="web-1 is the name of a key"):
-        fleet.send(
-            "deploy", fleet_function.PREVIEW, config=config, project="shop/preview/1", wait=True
-        )
-    assert len(keys) == 2
-    assert not fleet.backend.deployed_specs

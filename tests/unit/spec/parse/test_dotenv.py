@@ -133,7 +133,7 @@ def test_a_key_of_several_lines_without_quotes_is_reported_and_not_quoted(tmp_pa
     assert variables["V"].problem == ".env:1: V gets only the first line of its value"
     (file := tmp_path / "env").write_text(text)
     with pytest.raises(SpecError, match=r"env:1: V gets only the first line of its value$"):
-        parse_env_file(file, {}, warn=warnings.append)
+        parse_env_file(file, {})
     (warning,) = warnings
     assert "in quotes" in warning
 
