@@ -336,15 +336,14 @@ def _command(manager: _Manager, *, lock: str, member: str, for_build: bool) -> s
         install = "ci" if lock else "install --no-package-lock"
         return f"npm {install} {kinds} {_NPM_QUIET}{member_filter}"
     frozen = "--frozen-lockfile" if lock else "--no-lockfile"
-    negation = "=false" if for_build else ""
     if manager.name == "pnpm":
+        kinds = "--no-prod" if for_build else "--prod"  # pnpm 12 refuses `--prod=false`
         member_filter = f" --filter {shlex.quote(f'{{{member}}}...')}" if member else ""
-        options = f"--prod{negation} --config.package-import-method=copy{member_filter}"
+        options = f"{kinds} --config.package-import-method=copy{member_filter}"
         return manager.run(f"pnpm install {frozen} {options}")
     if not manager.is_berry:
-        return manager.run(
-            f"yarn install {frozen} --production{negation} --non-interactive --silent"
-        )
+        kinds = "--production=false" if for_build else "--production"
+        return manager.run(f"yarn install {frozen} {kinds} --non-interactive --silent")
     install = f"yarn install {'--immutable' if lock else '--no-immutable'}"
     if for_build:
         return f"{_NODE_LINKER} && {manager.run(install)}"

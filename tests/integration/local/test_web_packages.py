@@ -47,13 +47,13 @@ def create(state, source, *, environ=os.environ, **options):
     return snapshot.create_snapshot(state, source, environ=environ)
 
 
-@pytest.mark.parametrize("tool", ["npm", "yarn", "yarn-berry", "yarn-3", "pnpm"])
+@pytest.mark.parametrize("tool", ["npm", "yarn", "yarn-berry", "yarn-3", "pnpm", "new-pnpm"])
 def test_only_the_build_command_has_the_development_packages(state, tmp_path, tool):
     source = shutil.copytree(PACKAGES / tool, tmp_path / "app")
     manifest = json.loads((source / "package.json").read_text())
     build = "node -p \"require('is-number')(1)\" > built.txt && mkdir node_modules/.prisma"
     write(source, {"package.json": {**manifest, "scripts": {"prepare": "husky", "build": build}}})
-    command = f"{tool.partition('-')[0]} run build"
+    command = f"{tool.removeprefix('new-').partition('-')[0]} run build"
     name = create(state, source, command=command, environ={**os.environ, "NODE_ENV": "production"})
     snapshot.restore(state, name, environ=os.environ)
     directory = snapshot.load(state, name).directory
