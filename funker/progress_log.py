@@ -18,12 +18,12 @@ log = logging.getLogger("funker.progress_log")
 _function = ContextVar("function", default="")
 
 
-def report_progress(message: str) -> None:
-    """Log a short progress message."""
+def report_progress(message: str, *, is_step: bool = False) -> None:
+    """Log a short progress message. `is_step` marks a step of an image's build."""
     name = _function.get()
     if name and not message.startswith(f"{name}: "):
         message = f"{name}: {message.lstrip()}"
-    log.info("%s", message, extra={"function": name})
+    log.info("%s", message, extra={"function": name, "is_step": is_step})
 
 
 def report_warning(message: str, *, source: object = "") -> None:
@@ -66,10 +66,11 @@ def progress_handler(
     *,
     warn: Callable[[str], object] | None = None,
     note: Callable[[str], None] | None = None,
+    step: Callable[[str], None] | None = None,
     is_repeat: Callable[[str], bool] = lambda _: False,
 ) -> Iterator[None]:
-    """Pass the progress messages of all threads to `show`, unless `warn` or `note` takes them."""
-    handler = _Handler(show, warn, note or show)
+    """Pass the progress messages of all threads to `show`, unless another handler takes them."""
+    handler = _Handler(show, warn, note or show, step or show)
     handler.addFilter(lambda record: not (hasattr(record, "key") and is_repeat(record.key)))
     log.addHandler(handler)
     log.setLevel(logging.INFO)
@@ -85,16 +86,20 @@ class _Handler(logging.Handler):
         show: Callable[[str], None],
         warn: Callable[[str], object] | None,
         note: Callable[[str], None],
+        step: Callable[[str], None],
     ) -> None:
         super().__init__()
         self._show = show
         self._warn = warn
         self._note = note
+        self._step = step
 
     def emit(self, record: logging.LogRecord) -> None:
         if self._warn and (warning := getattr(record, "warning", "")):
             self._warn(warning)
         elif getattr(record, "is_note", False):
             self._note(record.getMessage())
+        elif getattr(record, "is_step", False):
+            self._step(record.getMessage())
         else:
             self._show(record.getMessage())

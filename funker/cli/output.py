@@ -313,11 +313,14 @@ def confirm(prompt: str, *, yes: bool) -> None:
 
 
 @contextlib.contextmanager
-def progress(*, print_without_tty: bool = True) -> Iterator[Callable[[str], None]]:
+def progress(
+    *, print_without_tty: bool = True, step: Callable[[str], None] | None = None
+) -> Iterator[Callable[[str], None]]:
     """Display progress messages, and yield the function that displays one.
 
     A terminal gets a single line with a spinner. Otherwise each message gets its own line, or is
-    dropped if `print_without_tty` is false. Warnings always get their own lines.
+    dropped if `print_without_tty` is false. Warnings always get their own lines. `step` takes the
+    steps of builds instead.
     """
     from funker.progress_log import progress_handler
 
@@ -332,6 +335,7 @@ def progress(*, print_without_tty: bool = True) -> Iterator[Callable[[str], None
             lambda text: show(without_hidden(text)),
             warn=warn,
             note=_note_once,
+            step=lambda text: (step or show)(without_hidden(text)),
             is_repeat=_is_repeat,
         ),
     ):

@@ -415,7 +415,7 @@ def run(
         )
         for message in messages:
             for line in log.feed(message):
-                report_progress(line)
+                report_progress(line, is_step=True)
     if log.error:
         raise BuildError(log.failure(), hint=log.hint())
     if not log.image:

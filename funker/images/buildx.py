@@ -244,7 +244,7 @@ def _run(command: Sequence[str], environ: Mapping[str, str], log: BuildxLog) -> 
             assert process.stdout is not None
             for line in process.stdout:
                 for message in log.feed(line.decode(errors="replace")):
-                    report_progress(message)
+                    report_progress(message, is_step=True)
             return process.wait()
         finally:
             cancel()

@@ -34,7 +34,12 @@ from funker.protocol.key_permissions import DEPLOY, PREVIEW
 from funker.spec import FunctionConfig, SpecError
 from funker.spec.parse.build_options import DOCKERFILE_FIELDS
 
-_REPORTERS = {"progress": report_progress, "note": report_note, "warning": report_warning}
+_REPORTERS: dict[str, Callable[[str], None]] = {
+    "progress": report_progress,
+    "step": partial(report_progress, is_step=True),
+    "note": report_note,
+    "warning": report_warning,
+}
 
 
 class KeyTarget:

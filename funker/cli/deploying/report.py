@@ -28,6 +28,8 @@ class Report:
     is_single: bool
     environment: EnvironmentLabel | None = None
     show_secrets: bool = False
+    #: Whether to print the steps of builds. An error has the failed one in any case.
+    verbose: bool = False
     _code: int = exit_codes.OK
     _results: Sequence[Result] | None = None
     _endpoints: Sequence[Endpoint] | None = None
@@ -36,7 +38,7 @@ class Report:
 
     def run(self, target: Target) -> int:
         """Apply the request, and return the exit code. Raises `FunkerError`."""
-        with output.progress():
+        with output.progress(step=output.note if self.verbose else lambda _: None):
             target.apply(self.request, self._show)
         if self._usage_error:  # `main` names the option that has caused it
             raise self._usage_error

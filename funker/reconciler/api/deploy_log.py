@@ -27,11 +27,11 @@ class DeployLog:
     def recording(self) -> Iterator[None]:
         """Record the progress messages of this context, and finish the log afterwards."""
         _current.set(self)
-        show, note, warn = (
-            partial(self._add_message, level) for level in ("progress", "note", "warning")
+        show, step, note, warn = (
+            partial(self._add_message, level) for level in ("progress", "step", "note", "warning")
         )
         try:
-            with progress_handler(show, warn=warn, note=note):
+            with progress_handler(show, warn=warn, note=note, step=step):
                 yield
         finally:
             self.finish()

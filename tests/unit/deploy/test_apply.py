@@ -8,6 +8,7 @@ import pytest
 from funker.admin import fleet_api
 from funker.backends.models import PreparedImage
 from funker.deploy.ownership import owner_of
+from funker.progress_log import report_progress
 from funker.protocol.errors import FunctionError
 from funker.protocol.key_permissions import DEPLOY, PREVIEW, PRUNE, Key
 from funker.spec.canary import is_canary
@@ -213,6 +214,21 @@ def test_a_dry_run_predicts_whether_a_deploy_replaces_the_image(
     shop.deploy("directory", *key)
     assert code == (0 if shop.app.image == first else 3)
     assert shop.app.image == second or (tag.startswith("funker/") and second != PUSHED)
+
+
+@pytest.mark.parametrize("words", [(), ("--verbose",)])
+@pytest.mark.parametrize("kind", ["directory", "image"])
+@with_and_without_a_key
+def test_the_steps_of_a_build_are_printed_only_on_request(shop, monkeypatch, kind, words, key):
+    def build(*_, **__):
+        report_progress("building the image")
+        report_progress("step 1/2: RUN make", is_step=True)
+        return PreparedImage(image=LOCAL, image_name="app:1")
+
+    for method in ("prepare", "prepare_existing"):
+        monkeypatch.setattr(shop.backend, method, build)
+    output = shop.deploy(kind, *key, *words)
+    assert ("building the image" in output, "step 1/2" in output) == (True, bool(words))
 
 
 @with_and_without_a_key
