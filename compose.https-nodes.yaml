@@ -46,9 +46,14 @@ services:
   # Never orders. For each handshake, it reads the certificate from the volume through a loopback
   # site of its own, so stored names need no other service. `caddy-sync` provides a missing one.
   caddy:
+    # A gateway on a lost node doesn't close its connections. Linux would resend a request to it for
+    # 15 minutes, and gives up after 25 s with this. Keepalive probes end the wait for a response.
+    sysctls:
+      net.ipv4.tcp_retries2: "6"
     environment:
+      # Caddy uses its own node's gateway while that responds, and otherwise any.
+      FUNKER_GATEWAY: "funker-gateway-{{.Node.ID}}:8080 funker-gateway:8080"
       # `get_certificate` has no timeout, and a hanging request blocks later ones for that name.
-      # A gateway on a lost node doesn't close its connections, so idle ones are dropped early.
       SEVERAL_NODES_CADDYFILE: |
         (stored_certificates) {
           get_certificate http http://127.0.0.1:2020/certificate
@@ -61,8 +66,13 @@ services:
           }
         }
         (gateway_failover) {
+          lb_policy first
+          health_uri /?domain=localhost
+          health_port 8081
+          health_interval 1s
           transport http {
             keepalive 5s
+            keepalive_interval 1s
           }
         }
         http://:2020 {
@@ -86,6 +96,9 @@ services:
         }
     deploy:
       replicas: ${FUNKER_HTTPS_NODES:-1}
+
+  gateway:
+    hostname: &own-gateway "funker-gateway-{{.Node.ID}}"
 
   # Orders and renews the certificates. If its node is lost, the swarm starts it on another.
   caddy-issuer:
@@ -153,6 +166,9 @@ services:
     <<: *service
     image: ${FUNKER_IMAGE:-funker}
     entrypoint: [python3, -m, funker.certificates]
+    # On a node without a gateway, Docker would ask outside name servers for this name. This
+    # container refuses the gateway's ports, so Caddy tries the next address.
+    hostname: *own-gateway
     labels:
       funker.control: caddy-sync
     environment:

@@ -48,7 +48,8 @@ services:
     # `max_header_size` exceeds the gateway's limits, so that those apply with any version of Caddy.
     # FUNKER_CERTIFICATES is a directory of PEM files, each with a certificate and its key. These
     # take precedence for the names that they cover. `funker up --tls-cert` mounts one.
-    # SEVERAL_NODES_CADDYFILE has the snippets of compose.https-nodes.yaml.
+    # SEVERAL_NODES_CADDYFILE has the snippets of compose.https-nodes.yaml. `exclude`: their health
+    # check fails all the time on a node without a gateway.
     entrypoint:
       - sh
       - -c
@@ -69,6 +70,9 @@ services:
           http_port $$FUNKER_REDIRECT_PORT
           https_port $$FUNKER_HTTPS_PORT
           grace_period 8s
+          log {
+            exclude http.handlers.reverse_proxy.health_checker.active
+          }
           $${FUNKER_EMAIL:+email $$FUNKER_EMAIL}
           $${FUNKER_ACME:+acme_ca $$FUNKER_ACME}
           on_demand_tls {

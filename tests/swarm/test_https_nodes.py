@@ -12,7 +12,7 @@ import ssl
 import threading
 import time
 from collections.abc import Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 from pathlib import Path
 
 import pytest
@@ -104,7 +104,7 @@ class Site:
             self.acme.resolve(name, [self.addresses[node] for node in nodes])
 
     def connect(self, node: str, name: str) -> ssl.SSLSocket:
-        with socket.create_connection((self.addresses[node], 443), 30) as connection:
+        with socket.create_connection((self.addresses[node], 443), 40) as connection:
             return self.tls.wrap_socket(connection, server_hostname=name)
 
     def serial(self, node: str, name: str) -> int:
@@ -321,6 +321,54 @@ def test_certificates_are_ordered_once_and_served_and_renewed_without_any_one_no
         until(lambda: is_whole(site), f"the return of {lost}", within=180)
         site.point_dns_at(NODES)
         site.require_no_extra_order()
+
+
+def test_caddy_prefers_its_own_node_s_gateway_and_no_request_hangs_on_a_lost_one(
+    site: Site, tmp_path: Path
+) -> None:
+    site.start(tmp_path, "--gateways", "2")
+    site.funker.ok("up", "--https-nodes", "3")
+    # The survivors are a node with a gateway, and one without.
+    own, lost = site.nodes_of("gateway")
+    survivors = [node for node in NODES if node != lost]
+    is_done, results = threading.Event(), []
+
+    def send_requests(node: str, wait_s: int) -> None:
+        while not is_done.wait(0.2):
+            begun = time.monotonic()
+            status = site.status(node, "shop.test", f"/?wait={wait_s}")
+            results.append((status, time.monotonic() - begun))
+
+    def gateways_of(node: str) -> set[str]:
+        """Return the addresses to which the node's Caddy has connections on port 8080."""
+        with contextlib.closing(DockerClient(site.cluster.hosts[NODES.index(node)])) as engine:
+            (caddy,) = engine.containers.list(filters={"label": "funker.control=caddy"})
+            rows = [
+                *map(str.split, caddy.exec_run("cat /proc/net/tcp").output.decode().splitlines())
+            ]
+        peers = (row[2] for row in rows if row[2].endswith(":1F90") and row[3] == "01")
+        return {socket.inet_ntoa(bytes.fromhex(peer[:8])[::-1]) for peer in peers}
+
+    (task,) = site.manager.api.tasks(
+        {"service": "funker_gateway", "node": own, "desired-state": "running"}
+    )
+    addresses = {net["Addresses"][0].partition("/")[0] for net in task["NetworksAttachments"]}
+    with ThreadPoolExecutor(16) as pool:
+        clients = [
+            pool.submit(send_requests, *each) for each in itertools.product(survivors, (0, 2) * 4)
+        ]
+        try:
+            until(lambda: len(results) > 100, "some requests")
+            assert {status for status, _ in results} == {200}
+            assert len(gateways_of(own) & addresses) == len(gateways_of(own)) == 1
+            site.cluster.lab("link", lost[-1], "down")
+            time.sleep(50)
+        finally:
+            is_done.set()
+            wait(clients)
+            site.cluster.lab("link", lost[-1], "up")
+    assert all(status and took_s < 40 for status, took_s in results)
+    assert {status for status, _ in results[-16:]} == {200}
 
 
 def check_survivors(site: Site, survivors: Sequence[str], *, new_name: str) -> None:

@@ -180,6 +180,8 @@ def _service(
 #: The supported keys of a Compose service that configure its container.
 _CONTAINER_KEYS = (
     "image",
+    "hostname",
+    "sysctls",
     "init",
     "entrypoint",
     "environment",
@@ -207,6 +209,8 @@ def _container(
         "Labels": {**(service.get("labels") or {}), STACK_LABEL: stack},
         "Command": list(service.get("entrypoint") or []),
         "Env": sorted(f"{k}={v}" for k, v in (service.get("environment") or {}).items()),
+        "Hostname": service.get("hostname", ""),
+        "Sysctls": dict(service.get("sysctls") or {}),
         "User": service["user"],
         "Privileges": _privileges(service.get("security_opt") or []),
         "Init": service["init"],
