@@ -8,7 +8,7 @@ import pytest
 
 from funker.backends.controller_settings import CONTROLLER_SETTINGS, SECRETS
 from funker.backends.errors import BackendError
-from funker.backends.swarm.control_plane import backup_service, readiness
+from funker.backends.swarm.control_plane import backup_service, readiness, saved_settings
 from funker.backends.swarm.services import components
 from funker.backends.swarm.services.placement import eligible_nodes
 from funker.backends.swarm.services.service_reader import container_of
@@ -218,6 +218,17 @@ def test_a_local_dry_run_lists_the_steps(controller):
         "restart the local controller",
         "serve HTTP at 127.0.0.1:81",
     ]
+
+
+@pytest.mark.parametrize("backend", ["swarm"])
+def test_up_asks_for_the_options_of_a_controller_whose_stack_it_has_not_deployed(controller):
+    running = controller.run("up --http 80")
+    saved_settings.save(controller.engine, {"settings": None})
+    before = controller.snapshot()
+    for command in ("up", "up --dry-run", "up --http 80"):
+        assert "its options aren't saved" in controller.run(command)["error"]
+    assert controller.snapshot() == before
+    assert controller.run("up --reset --http 80") == controller.run("up") == running
 
 
 @pytest.mark.parametrize("backend", ["swarm"])
