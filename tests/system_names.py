@@ -16,7 +16,7 @@ PORTABLE = {
         pread read readlink register_at_fork rename rmdir scandir set_blocking set_inheritable
         setpgid setsid stat stat_result statvfs strerror sysconf truncate uname unlink urandom utime
         wait4 waitpid waitstatus_to_exitcode walk write get_terminal_size terminal_size
-        O_NONBLOCK ST_RDONLY chroot execvp openpty
+        O_NONBLOCK ST_RDONLY W_OK chroot curdir execvp openpty
     """,
     "select": "select",
     "signal": """

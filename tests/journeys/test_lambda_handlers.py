@@ -141,7 +141,9 @@ def test_a_call_with_its_own_tmp_is_still_sandboxed(platform):
     ledger.mkdir()
     at_import = "os.makedirs('/tmp/work/pages'); open('/tmp/model', 'w').close()"
     source = write(platform, "handler.py", f"{PYTHON}\n{at_import}")
-    platform.funker.ok("deploy", "--isolation=process", f"--writable={ledger}", "--max=1", source)
+    platform.funker.ok(
+        "deploy", "--isolation=process", "--preload", f"--writable={ledger}", "--max=1", source
+    )
     expected = {
         "/tmp/work/pages/1": OWN,
         "in-its-directory": OWN,
@@ -167,7 +169,7 @@ def test_a_call_with_its_own_tmp_keeps_its_volumes(platform, isolation, path):
 def test_a_call_loses_the_capability_that_mounted_its_tmp(platform):
     code = "import funker\nhandle = funker.from_lambda(lambda *_: open('/proc/self/status').read())"
     source = write(platform, "handler.py", code)
-    platform.funker.ok("deploy", "--isolation=process", source)
+    platform.funker.ok("deploy", "--isolation=process", "--preload", source)
     permitted = re.search(r"CapPrm:\s*(\w+)", platform.call(source.name))[1]
     assert not int(permitted, 16) & 1 << capabilities.SYS_ADMIN
 

@@ -417,7 +417,7 @@ def test_debouncing_cancels_jobs_that_wait_for_a_replica_but_not_a_running_one(
 
 
 def test_concurrency_keys_are_scheduled_fairly_and_progress_is_shown(shop: LocalPlatform) -> None:
-    deploy(shop, "reports", "--slots", "4")
+    deploy(shop, "reports", "--preload", "--slots", "4")
     many = [submit(shop, "reports", "report", share="big") for _ in range(20)]
     assert result(shop, submit(shop, "reports", "declined", share="small")) == "ZeroDivisionError"
     until_job(shop, many[0], says="40 % page 12")

@@ -32,8 +32,6 @@ class Cancel(SingleJobRequest):
     """
 
     do = "cancel"
-    #: Ignored. Clients up to release 0.4.0 send it.
-    children: bool = False
 
     async def handle(self, jobs: JobsContext, call: Call) -> object:
         job = await jobs.find(self.id, call.caller)
