@@ -58,7 +58,7 @@ class FunctionOptions:
         """
         from funker.spec.parse.masking import exported_values_in, hidden_values
         from funker.spec.parse.templates import with_values_as_text
-        from funker.spec.parse.unset_variables import hint_for, problem_of, unset_names
+        from funker.spec.parse.unset_variables import defect_of
         from funker.spec.parse.values import SpecError
         from funker.spec.replica_env import parse_env, parse_env_file
 
@@ -67,8 +67,8 @@ class FunctionOptions:
             variables |= parse_env_file(file)
         for name, value in parse_env(self.values.get("env", ())).items():
             variables[name] = with_values_as_text(value, exported_values_in(value, os.environ))
-        if unset := unset_names(hidden_values(variables)):
-            raise SpecError("env-file", problem_of(unset), hint=hint_for(unset))
+        if defect := defect_of(hidden_values(variables)):
+            raise SpecError("env-file", defect.problem, hint=defect.hint)
         return variables
 
     def removals(self, unset: Sequence[str] | None) -> Removals:

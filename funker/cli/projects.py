@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from funker.cli import output
 from funker.cli.exit_codes import UsageError
 from funker.protocol.errors import FunctionNotFound
 
@@ -25,7 +24,6 @@ def project_of(
     flags: Mapping[str, Any] | None = None,
     *,
     keep: Keep | None = None,
-    warn: Callable[[str], object] = output.warn,
 ) -> tuple[Project, tuple[str, ...]] | None:
     """Return the project and the function names that `arguments` select. No names means all.
 
@@ -47,8 +45,6 @@ def project_of(
         return None
     if names and (flags or keep):
         project = read(flags=flags, keep=keep, selected=names)
-    for warning in project.warnings:
-        warn(warning)
     return project, tuple(arguments) if names is None else names
 
 

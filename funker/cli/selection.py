@@ -184,9 +184,7 @@ def _from_project(
     request: Request, keep: Keep | None, warn: Callable[[str], object], *, is_strict: bool = True
 ) -> Selection | None:
     arguments = request.arguments
-    found = project_of(
-        request.file, request.environment, arguments, request.flags, keep=keep, warn=warn
-    )
+    found = project_of(request.file, request.environment, arguments, request.flags, keep=keep)
     if found is None:
         return _from_other_project(request, keep, warn) if len(arguments) == 1 else None
     project, names = found
@@ -278,12 +276,12 @@ def _single_source(
     if "source" in origin and "command" not in {**earlier, **request.flags}:
         _warn_of_other_platforms(origin["source"], warn)
     if app is None or app.is_optional:
-        return Selection((read(origin, previous=previous, warn=warn),))
+        return Selection((read(origin, previous=previous),))
     (name, settings), *workers = functions_of(origin["name"], app).items()
     # A new worker starts with the options of its app.
     own = keep.read([worker for worker, _ in workers], "", "") if keep and workers else {}
     functions = (
-        read(origin, previous=previous, detected=settings, warn=warn),
+        read(origin, previous=previous, detected=settings),
         *(
             read(
                 origin | {"name": worker},
@@ -297,9 +295,7 @@ def _single_source(
     for warning in app.warnings:
         warn(f"{name}: {warning}")
     procfile = Path(origin["source"], "Procfile")
-    project = (
-        Project(procfile, "", "", "", "", (), functions, ()) if workers or request.prune else None
-    )
+    project = Project(procfile, "", "", "", "", (), functions) if workers or request.prune else None
     return Selection(functions, project, findings="\n".join(describe(name, app)))
 
 

@@ -14,10 +14,9 @@ from funker.progress_log import report_warning
 from funker.project.yaml_document import Document, Path_
 from funker.spec import Config, FunctionConfig, FunctionSpec, Secret
 from funker.spec.content import LINE_BREAK_WARNING, MAX_CONTENT_BYTES, Kind, has_stray_line_break
-from funker.spec.parse.dotenv import Truncated
 from funker.spec.parse.masking import hidden_values
 from funker.spec.parse.text_files import read_text
-from funker.spec.parse.unset_variables import hint_for, problem_of, unset_names
+from funker.spec.parse.unset_variables import defect_of
 from funker.spec.parse.values import SpecError
 from funker.util.redaction import MIN_DISTINCT_CHARS
 
@@ -76,10 +75,8 @@ class Content(NamedTuple):
                 hint = "Set the variable, or use a `file`."
                 raise self.document.error_at(error_path, f"{variable} isn't set", hint=hint)
             value = self.environ[variable]
-            if names := unset_names([value]):
-                raise self.document.error_at(error_path, problem_of(names), hint=hint_for(names))
-            if self.kind == "secret" and isinstance(value, Truncated):
-                raise self.document.error_at(error_path, value.problem, hint=value.hint)
+            if defect := defect_of([value]):
+                raise self.document.error_at(error_path, defect.problem, hint=defect.hint)
             content = os.fsencode(value)
         else:
             file = self._file()

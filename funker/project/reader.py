@@ -65,7 +65,7 @@ from funker.spec.parse.interpolation import escape_variable
 from funker.spec.parse.masking import Hidden, hidden, hidden_values, interpolate_hidden, map_texts
 from funker.spec.parse.templates import as_text, with_values_as_text
 from funker.spec.parse.text_files import MAX_SETTINGS_BYTES, read_text
-from funker.spec.parse.unset_variables import hint_for, incomplete, problem_of, unset_names
+from funker.spec.parse.unset_variables import defect_of, incomplete
 from funker.spec.parse.values import MAX_TTL_S, as_texts, check_name, parse_duration
 from funker.spec.policies.schedule import join_schedules
 from funker.spec.route import Address
@@ -199,8 +199,6 @@ class Project(NamedTuple):
     #: Functions of the file that this environment uses from production.
     shared: tuple[str, ...]
     functions: tuple[DesiredFunction, ...]
-    #: Problems that aren't errors.
-    warnings: tuple[str, ...]
     #: The content of the functions' environment label. None if the environment has no suffix.
     environment: EnvironmentLabel | None = None
     #: The volumes that may belong to other projects.
@@ -264,18 +262,16 @@ class Project(NamedTuple):
 
 
 def require_variables(functions: Iterable[DesiredFunction]) -> None:
-    """Raise `FileError` that names each unset variable which the functions' settings use."""
+    """Raise `FileError` that names each unset or cut variable in the functions' settings."""
     messages: list[str] = []
-    lacking: list[str] = []
+    values: list[str] = []
     for function in functions:
-        for field, value in function.settings.items():
-            if names := unset_names(hidden_values(value)):
-                messages.append(function.locate(SpecError(field, problem_of(names))).message)
-                lacking += names
-    if messages:
-        raise FileError(
-            "\n".join(dict.fromkeys(messages)), hint=hint_for([*dict.fromkeys(lacking)])
-        )
+        for field, setting in function.settings.items():
+            values += hidden_values(setting)
+            if defect := defect_of(hidden_values(setting)):
+                messages.append(function.locate(SpecError(field, defect.problem)).message)
+    if defect := defect_of(values):
+        raise FileError("\n".join(dict.fromkeys(messages)), hint=defect.hint)
 
 
 def find(start: Path) -> Path | None:
@@ -296,7 +292,6 @@ def read_function(
     removals: Removals = NO_REMOVALS,
     detected: Fields | None = None,
     ignored: Collection[str] = (),
-    warn: Callable[[str], object] = str,
 ) -> DesiredFunction:
     """Read a function outside of a project. `origin` has its `name`, and its `source` or `image`.
 
@@ -312,8 +307,6 @@ def read_function(
         document, variables = _open(file, environ)
         layers.append(_Layer(document, ()))
         own = layers[0].settings(variables)
-        for warning in document.warnings:
-            warn(warning)
     outcome = Outcome(merged(own, flags))
     if previous is not None:
         applicable = {name: value for name, value in flags.items() if name not in ignored}
@@ -446,7 +439,6 @@ def read_project(
         **contents_of(document, "config", variables, owner),
     }
     functions = []
-    warnings: list[str] = []
     addresses: dict[Address, str] = {}
     hosts: dict[str, str] = {}
     selected = selected or [key + env_config.suffix for key in names.names]
@@ -473,7 +465,6 @@ def read_project(
             function_document, function_variables = _open(function_file, environ)
             layers.insert(1, _Layer(function_document, ()))
             settings.insert(1, layers[1].settings(function_variables))
-            warnings += function_document.warnings
         layers += entry_layers
         production = merged(*settings)
         volumes = copies.volumes_of(production)
@@ -536,7 +527,6 @@ def read_project(
         env_config.suffix,
         env_config.shared,
         tuple(functions),
-        tuple(dict.fromkeys([*document.warnings, *warnings])),
         names if env_config.suffix else None,
         tuple(file.volumes),
     )
@@ -979,13 +969,11 @@ def _check_name_at(document: Document, path: Path_, name: str) -> None:
         raise document.error_at(path, error.problem, hint=error.hint) from None
 
 
-def variables_in(
-    directory: Path, environ: Mapping[str, str], *, warn: Callable[[str], object] = str
-) -> dict[str, str]:
+def variables_in(directory: Path, environ: Mapping[str, str]) -> dict[str, str]:
     """Return the variables for a file in the directory: those of its `.env`, and `environ`."""
     path = directory / ".env"
     text = read_text(path, limit=MAX_SETTINGS_BYTES) if path.is_file() else ""
-    return parse_dotenv(text, environ, where=path, warn=warn) | dict(environ)
+    return parse_dotenv(text, environ, where=path) | dict(environ)
 
 
 def _open(path: Path, environ: Mapping[str, str]) -> tuple[Document, dict[str, str]]:
@@ -993,10 +981,8 @@ def _open(path: Path, environ: Mapping[str, str]) -> tuple[Document, dict[str, s
 
     Returns the document and those variables.
     """
-    warnings: list[str] = []
-    variables = variables_in(path.parent, environ, warn=warnings.append)
+    variables = variables_in(path.parent, environ)
     document = Document(path, transform=partial(interpolate_hidden, variables=variables))
-    document.warnings += warnings
     _leave_port_to_replicas(document)
     return document, variables
 

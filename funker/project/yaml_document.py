@@ -22,7 +22,7 @@ from funker.protocol.errors import FunkerError
 from funker.spec.parse.interpolation import check_expansion
 from funker.spec.parse.masking import NAMING_FIELDS, hidden_values, mask_quotes
 from funker.spec.parse.text_files import MAX_SETTINGS_BYTES, read_text
-from funker.spec.parse.unset_variables import hint_for, problem_of, unset_names
+from funker.spec.parse.unset_variables import defect_of
 from funker.spec.parse.values import SpecError
 
 #: Maximum number of values in a file. Stops exponential alias expansion ("billion laughs").
@@ -74,8 +74,6 @@ class Document:
         self.path = path
         #: The original text of the values that contain variables.
         self.templates: dict[Path_, str] = {}
-        #: Problems that aren't errors.
-        self.warnings: list[str] = []
         self._interpolated: dict[Path_, str] = {}
         self._value_positions: dict[Path_, Position] = {}
         self._key_positions: dict[Path_, Position] = {}
@@ -124,17 +122,17 @@ class Document:
             parent[path[-1]] = self._interpolated[path] = self._transform(template)
 
     def require_variables(self, path: Path_) -> None:
-        """Raise `FileError` if a value at or below the path lacks an unset variable."""
+        """Raise `FileError` if a value at or below the path lacks a variable, or a part of one."""
         for place, text in self._interpolated.items():
-            if place[: len(path)] == path and unset_names(hidden_values(text)):
+            if place[: len(path)] == path and defect_of(hidden_values(text)):
                 raise self.error_at(place, "")
 
     def error_at(
         self, path: Path_, problem: str, *, hint: str = "", at_key: bool = False
     ) -> FileError:
         """Return an error about a setting, with masks for what it quotes of variables."""
-        if names := unset_names(hidden_values(self._interpolated.get(path))):  # the cause
-            return FileError(self.with_position(path, problem_of(names)), hint=hint_for(names))
+        if defect := defect_of(hidden_values(self._interpolated.get(path))):  # the cause
+            return FileError(self.with_position(path, defect.problem), hint=defect.hint)
         texts = [text for place, text in self._interpolated.items() if place[: len(path)] == path]
         if path and path[-1] in NAMING_FIELDS:
             texts = []

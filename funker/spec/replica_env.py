@@ -21,7 +21,7 @@ from funker.spec.parse import dotenv
 from funker.spec.parse.masking import hidden
 from funker.spec.parse.templates import as_text, without_swarm
 from funker.spec.parse.text_files import MAX_SETTINGS_BYTES, TextError, read_text
-from funker.spec.parse.unset_variables import incomplete, problem_of
+from funker.spec.parse.unset_variables import Truncated, incomplete, problem_of
 from funker.spec.parse.values import SpecError
 from funker.spec.reserved_variables import HASH_SEED_VARIABLE, RESERVED_VARIABLES, SETTING_VARIABLES
 from funker.spec.settings_table import SETTINGS
@@ -130,7 +130,7 @@ def parse_env_file(path: Path, environ: Mapping[str, str] = os.environ) -> dict[
     except SpecError as error:
         raise SpecError("env-file", error.message, hint=error.hint) from None
     for name, value, line in entries:
-        if isinstance(value, dotenv.Truncated):
+        if isinstance(value, Truncated):
             raise SpecError("env-file", value.problem, hint=value.hint)
         if value is not None:
             variables[name] = value

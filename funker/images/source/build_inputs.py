@@ -9,8 +9,9 @@ from pathlib import Path
 from funker.images.errors import SourceError
 from funker.images.files.selection import SourceFile
 from funker.spec.parse.build_options import IN_SOURCE, BuildSecret
-from funker.spec.parse.dotenv import Truncated, parse_dotenv
+from funker.spec.parse.dotenv import parse_dotenv
 from funker.spec.parse.text_files import MAX_SETTINGS_BYTES, TextError, read_bytes, read_text
+from funker.spec.parse.unset_variables import defect_of
 
 
 def path_of(text: str, source: Path) -> Path:
@@ -59,8 +60,8 @@ def read_secret(secret: BuildSecret) -> bytes:
             hint="Export it in this shell.",
         )
     value = variables[secret.env]
-    if isinstance(value, Truncated):
-        raise SourceError(f"the build secret {secret.id}: {value.problem}", hint=value.hint)
+    if defect := defect_of([value]):
+        raise SourceError(f"the build secret {secret.id}: {defect.problem}", hint=defect.hint)
     return os.fsencode(value)
 
 

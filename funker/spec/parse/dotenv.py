@@ -7,7 +7,7 @@ NAME: text                 the same as with `=`
 export NAME=text           the same as without `export`
 
 A project's `.env` may have entries for other tools. So a value with invalid quotes or `${` is taken
-literally, with a warning, and marked as `Truncated`.
+literally, and marked as `Truncated`. Only a command that uses it is refused.
 
 python-dotenv isn't used because its rules differ: it interpolates inside single quotes, and doesn't
 expand `$NAME` or `$$`.
@@ -17,7 +17,7 @@ from __future__ import annotations
 
 import re
 from collections import ChainMap
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
 from funker.spec.parse.interpolation import (
@@ -26,7 +26,7 @@ from funker.spec.parse.interpolation import (
     interpolate_variables,
     variable_names,
 )
-from funker.spec.parse.unset_variables import incomplete, unset_names
+from funker.spec.parse.unset_variables import Truncated, incomplete, unset_names
 from funker.spec.parse.values import SpecError
 from funker.spec.parse.wrapped_values import continuation_lines, ends_with_pem_header
 
@@ -45,17 +45,6 @@ _DOLLAR_HINT = "To keep a `$`, put the value in single quotes. For a variable, w
 _QUOTES_HINT = "Put a value of several lines in quotes."
 
 
-class Truncated(str):
-    """A value that may have lost a part: its further lines, or an unset `$NAME` without braces.
-
-    The latter is usually a `$` in a password, so the name is a part of it, and is never quoted.
-    """
-
-    #: Names the line and its key.
-    problem: str
-    hint: str
-
-
 def _truncated(value: str, problem: str, hint: str) -> Truncated:
     marked = Truncated(value)
     marked.problem = problem
@@ -70,21 +59,16 @@ class Entry(NamedTuple):
     line: int
 
 
-def parse_dotenv(
-    text: str, environ: Mapping[str, str], *, where: object, warn: Callable[[str], object] = str
-) -> dict[str, str]:
+def parse_dotenv(text: str, environ: Mapping[str, str], *, where: object) -> dict[str, str]:
     """Return the file's variables. During interpolation, `environ` takes precedence over the file.
 
-    `warn` is called for cut values. Raises `SpecError` with `where` and the
-    line number. Neither quotes a value.
+    Raises `SpecError` with `where` and the line number, and without any value.
     """
-    parsed = entries(text, environ, where=where, warn=warn)
+    parsed = entries(text, environ, where=where)
     return {entry.name: entry.value for entry in parsed if entry.value is not None}
 
 
-def entries(
-    text: str, environ: Mapping[str, str], *, where: object, warn: Callable[[str], object] = str
-) -> Iterator[Entry]:
+def entries(text: str, environ: Mapping[str, str], *, where: object) -> Iterator[Entry]:
     """Like `parse_dotenv`, but yield each entry."""
     variables: dict[str, str] = {}
     invalid: SpecError | None = None
@@ -107,11 +91,10 @@ def entries(
             try:
                 is_quoted = text.startswith(("'", '"'), position)
                 template, position = _value(text, position)
-                variables[key] = _interpolated(template, scope, place, warn)
+                variables[key] = _interpolated(template, scope, place)
                 is_cut = line + 1 in continuations or ends_with_pem_header(template)
                 if is_cut and not is_quoted and line not in continuations:
                     problem = f"{place} gets only the first line of its value"
-                    warn(f"{problem}. {_QUOTES_HINT}".removesuffix("."))
                     variables[key] = _truncated(variables[key], problem, _QUOTES_HINT)
                 expanded_chars += len(variables[key])
                 check_expansion(expanded_chars, field="")
@@ -121,7 +104,6 @@ def entries(
                 invalid = SpecError(place, problem, hint=error.hint)
                 if error.field.isidentifier() or isinstance(error, ExpansionTooLarge):
                     raise invalid from None
-                warn(f"{invalid.message}, so the line is taken as it is. {error.hint}".rstrip(". "))
                 position = _match_end(_LINE, text, name.end())
                 variables[key] = _truncated(
                     text[name.end() : position], invalid.message, error.hint
@@ -130,9 +112,7 @@ def entries(
         position = _match_end(_BLANKS_AND_COMMENTS, text, position)
 
 
-def _interpolated(
-    template: str, scope: Mapping[str, str], place: str, warn: Callable[[str], object]
-) -> str:
+def _interpolated(template: str, scope: Mapping[str, str], place: str) -> str:
     """Return a value, which is marked if it has lost a part or includes one that has."""
     unset: list[str] = []
     unset_in_braces: list[str] = []
@@ -143,7 +123,6 @@ def _interpolated(
         return incomplete(value, lacking)
     if len(unset) > len(unset_in_braces):
         problem = f"{place} loses a part of its value, because a `$` in it names an unset variable"
-        warn(f"{problem}. {_DOLLAR_HINT}".removesuffix("."))
         return _truncated(value, problem, _DOLLAR_HINT)
     for part in parts:
         if isinstance(part, Truncated):

@@ -1,4 +1,4 @@
-"""Marks the values that lack an unset variable. Pure.
+"""Marks the values that lack an unset variable, or another part. Pure.
 
 Reading a file refuses nothing, because a value may be overridden or unused, and a rollback needs
 none. The mark is among the values of a `Hidden` text, so it survives while settings are merged.
@@ -7,12 +7,38 @@ none. The mark is among the values of a `Hidden` text, so it survives while sett
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import NamedTuple
 
 
 class Incomplete(str):
     """The value of an unset variable, or of one in `.env` that refers to unset ones."""
 
     names: tuple[str, ...]
+
+
+class Truncated(str):
+    """A value that may have lost a part: its further lines, or an unset `$NAME` without braces.
+
+    The latter is usually a `$` in a password, so the name is a part of it, and is never quoted.
+    """
+
+    #: Names the line and its key.
+    problem: str
+    hint: str
+
+
+class Defect(NamedTuple):
+    problem: str
+    hint: str
+
+
+def defect_of(values: Iterable[str]) -> Defect | None:
+    """Return why these values can't be used, if one of them is marked."""
+    values = [*values]
+    if names := unset_names(values):
+        return Defect(problem_of(names), hint_for(names))
+    truncated = (value for value in values if isinstance(value, Truncated))
+    return next((Defect(value.problem, value.hint) for value in truncated), None)
 
 
 def incomplete(value: str, names: Iterable[str]) -> str:

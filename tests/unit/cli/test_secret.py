@@ -127,20 +127,21 @@ def test_a_dollar_sign_that_cuts_a_secret_stops_the_deploy(run_cli, fake_backend
 
 
 @pytest.mark.parametrize(
-    ("text", "shell", "warning"),
+    ("text", "shell"),
     [
-        ("PASS='pre$Zq7hidden'", {}, ""),
-        ("PASS=whole\nOTHER=pre$Zq7hidden", {}, ".env:2: OTHER loses a part"),
-        ("PASS=pre$Zq7hidden", {"PASS": "whole"}, ""),
+        ("PASS='pre$Zq7hidden'", {}),
+        ("PASS=whole\nOTHER=pre$Zq7hidden", {}),
+        ("PASS=pre$Zq7hidden", {"PASS": "whole"}),
     ],
 )
-def test_other_dollar_signs_at_most_warn(run_cli, project, monkeypatch, text, shell, warning):
+def test_a_dollar_sign_that_cuts_no_used_value_is_harmless(
+    run_cli, project, monkeypatch, text, shell
+):
     Path(".env").write_text(text)
     for name, value in shell.items():
         monkeypatch.setenv(name, value)
     code, _, err = run_cli("deploy", "hook")
     assert code == 0
-    assert warning in err
     assert "Zq7" not in err
 
 
@@ -152,7 +153,23 @@ def test_an_unset_variable_in_a_secret_stops_the_deploy(run_cli, fake_backend, p
     assert "hook" not in fake_backend.deployed()
 
 
-def test_a_dollar_sign_that_cuts_a_build_secret_stops_the_build(project):
-    Path(".env").write_text("PASS=pre$Zq7hidden")
-    with pytest.raises(SourceError, match=r"the build secret npm: \.env:1: PASS loses a part"):
+@pytest.mark.parametrize("value", ["pre$Zq7hidden", "'Zq7open", "-----BEGIN KEY-----\nZq7last=="])
+@pytest.mark.parametrize(
+    "setting", ["env: [CUT]", "env: {A: 'a ${CUT}'}", "labels: {a: $CUT}", "source: $CUT"]
+)
+def test_a_cut_value_stops_a_deploy_whose_settings_use_it(run_cli, project, setting, value):
+    Path(".env").write_text(f"CUT={value}")
+    origin = "" if setting.startswith("source") else "image: a, "
+    Path("funker.yaml").write_text(f"functions: {{a: {{{origin}{setting}}}}}")
+    code, out, err = run_cli("deploy")
+    assert (code, ".env:1: CUT" in err, "Zq7" in out + err) == (2, True, False), err
+
+
+@pytest.mark.parametrize(
+    ("value", "problem"),
+    [("pre$Zq7hidden", r"\.env:1: PASS loses a part"), ("${UNSET}", "the variable UNSET isn't")],
+)
+def test_a_cut_build_secret_stops_the_build(project, value, problem):
+    Path(".env").write_text(f"PASS={value}")
+    with pytest.raises(SourceError, match=f"the build secret npm: {problem}"):
         read_secret(BuildSecret("npm", env="PASS", dotenv=".env"))

@@ -127,7 +127,6 @@ def test_variables_come_from_the_environment_or_a_file_beside(
     loaded = project(text)
     assert loaded.functions[0].config.image == "a:3"
     assert loaded.functions[0].config.env == {"B": "/home/ann", "C": "$x "}
-    assert loaded.warnings == ()
 
 
 @pytest.mark.parametrize(

@@ -7,8 +7,8 @@ import re
 import pytest
 
 from funker.spec import SpecError, parse_env_file
-from funker.spec.parse.dotenv import Truncated, parse_dotenv
-from funker.spec.parse.unset_variables import unset_names
+from funker.spec.parse.dotenv import parse_dotenv
+from funker.spec.parse.unset_variables import Truncated, defect_of, unset_names
 
 
 @pytest.mark.parametrize(
@@ -58,13 +58,10 @@ def test_a_name_without_a_value_defines_nothing() -> None:
     ],
 )
 def test_an_unset_variable_without_braces_truncates_the_value_and_is_not_named(text) -> None:
-    warnings: list[str] = []
-    value = parse_dotenv(f"A='1\n'\n{text}", {}, where=".env", warn=warnings.append)["V"]
+    value = parse_dotenv(f"A='1\n'\n{text}", {}, where=".env")["V"]
     assert isinstance(value, Truncated)
     assert value.problem.startswith(".env:3: V loses a part of its value")
-    (warning,) = warnings
-    assert warning.startswith(value.problem)
-    assert "word" not in warning
+    assert "word" not in value.problem + value.hint
 
 
 @pytest.mark.parametrize(
@@ -75,10 +72,9 @@ def test_other_dollar_signs_truncate_nothing(text) -> None:
     assert not isinstance(parse_dotenv(text, {"HOST": "here"}, where=".env")["V"], Truncated)
 
 
-def test_an_unset_variable_in_braces_gets_a_warning_with_its_name() -> None:
-    warnings: list[str] = []
-    value = parse_dotenv("V=pa${WORD}", {}, where=".env", warn=warnings.append)["V"]
-    assert (value, unset_names([value]), warnings) == ("pa", ["WORD"], [])
+def test_an_unset_variable_in_braces_marks_the_value_with_its_name() -> None:
+    value = parse_dotenv("V=pa${WORD}", {}, where=".env")["V"]
+    assert (value, unset_names([value])) == ("pa", ["WORD"])
 
 
 @pytest.mark.parametrize(
@@ -91,12 +87,10 @@ def test_an_unset_variable_in_braces_gets_a_warning_with_its_name() -> None:
         ("A=1\nV=${A", "p/.env:2: .*the closing } is missing"),
     ],
 )
-def test_an_invalid_value_gets_a_warning_and_is_refused_as_a_secret(text, problem):
-    warnings = []
-    value = parse_dotenv(text, {}, where="p/.env", warn=warnings.append)["V"]
+def test_an_invalid_value_is_marked(text, problem):
+    value = parse_dotenv(text, {}, where="p/.env")["V"]
     assert isinstance(value, Truncated)
     assert re.match(problem, value.problem)
-    assert warnings[0].startswith(value.problem)
 
 
 @pytest.mark.parametrize(
@@ -128,14 +122,12 @@ FULL_LINE = "Zq7a" * 16
 )
 def test_a_key_of_several_lines_without_quotes_is_reported_and_not_quoted(tmp_path, value) -> None:
     text = f"V={value}\nNEXT=\n"
-    warnings: list[str] = []
-    variables = parse_dotenv(text, {}, where=".env", warn=warnings.append)
+    variables = parse_dotenv(text, {}, where=".env")
     assert variables["V"].problem == ".env:1: V gets only the first line of its value"
     (file := tmp_path / "env").write_text(text)
     with pytest.raises(SpecError, match=r"env:1: V gets only the first line of its value$"):
         parse_env_file(file, {})
-    (warning,) = warnings
-    assert "in quotes" in warning
+    assert "in quotes" in variables["V"].hint
 
 
 @pytest.mark.parametrize(
@@ -151,9 +143,7 @@ def test_a_key_of_several_lines_without_quotes_is_reported_and_not_quoted(tmp_pa
     ],
 )
 def test_ordinary_lines_do_not_continue_a_value(text) -> None:
-    warnings: list[str] = []
-    parse_dotenv(text, {"nameFromTheShell": "1"}, where=".env", warn=warnings.append)
-    assert not warnings
+    assert defect_of(parse_dotenv(text, {"nameFromTheShell": "1"}, where=".env").values()) is None
 
 
 @pytest.mark.parametrize(
