@@ -519,7 +519,7 @@ def churn_hint(stats: Stats) -> str:
     """
     if not stats.one_shot or stats.recycle_s is None:
         return ""
-    advice = "`funker deploy --isolation process` starts only a process for each call"
+    advice = "`funker update NAME --isolation process` starts only a process for each call"
     if stats.arrivals * stats.recycle_s >= START_SATURATION_RATIO * STARTS_PER_CORE * stats.cores:
         return (
             f"{stats.arrivals:.2g} calls a second need nearly all replicas that can start; {advice}"
@@ -537,8 +537,10 @@ def preload_hint(spec: FunctionSettings, status: FunctionStatus) -> str:
     if spec.preload or not is_most:
         return ""
     return (
-        f"importing the handler takes {start_s:.2g} s for each call; if a Python handler's calls "
-        "can share what it makes, `funker deploy --preload` imports it once"
+        f"importing the handler takes {start_s:.2g} s for each call. "
+        "`funker update NAME --preload` imports a Python handler once, but its calls then share "
+        "the import's connections and random generators, start in an empty directory, and can't "
+        "write to /tmp"
     )
 
 

@@ -563,7 +563,7 @@ def _describe_limit(limit: Limit, stats: Stats, policy: ScalePolicy) -> str:
             )
         case "engine":
             speed = f" ({stats.starting / stats.recycle_s:.2g}/s)" if stats.recycle_s else ""
-            advice = ", and `funker deploy --isolation process` takes no start for each call"
+            advice = ", and `funker update NAME --isolation process` takes no start for each call"
             return (
                 f"calls wait for replicas to start, as many as {cores} can start at a time{speed}: "
                 f"more nodes start more{advice if stats.one_shot else ''}"

@@ -363,7 +363,7 @@ def test_ls_warns_when_replica_starts_limit_the_throughput(machine) -> None:
         run_funker(machine, "call", "add", "x=1", "y=2", "--repeat", "50", "--concurrency", "8")
         return run_funker(machine, "ls").stderr
 
-    until(lambda: "`funker deploy --isolation process`" in warning(), "the warning")
+    until(lambda: "`funker update NAME --isolation process`" in warning(), "the warning")
     machine.deploy(ADD, replicas=1, isolation="process")
     until(lambda: "--isolation" not in warning(), "its end")
 

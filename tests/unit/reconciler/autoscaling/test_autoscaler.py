@@ -410,7 +410,7 @@ def test_a_function_that_needs_nearly_all_starts_gets_a_hint_about_processes(
     swarm.run()
     hint = swarm.snapshot()["hint"]
     assert hint.startswith("3 calls a second need ") == has_hint
-    assert ("`funker deploy --isolation process`" in hint) == has_hint
+    assert ("`funker update NAME --isolation process`" in hint) == has_hint
 
 
 def test_a_saturated_function_gets_no_second_hint() -> None:
