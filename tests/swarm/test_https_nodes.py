@@ -443,6 +443,11 @@ def test_caddy_moves_with_its_certificates_and_returns_to_a_node_that_has_lost_i
     site: Site, tmp_path: Path
 ) -> None:
     site.start(tmp_path)
+    archive, key = tmp_path / "a.age", tmp_path / "key"
+    site.funker.ok("backup", "--new-key", key, archive)
+    site.funker.ok("restore", archive, "--key", key, "-y", "--volume=funker_caddy", "--node=node2")
+    until(lambda: site.serves_latest(["node2"]), "the restored certificate")
+    site.require_no_extra_order()
     site.funker.ok("volume", "move", "funker_caddy", "node3")
     until(lambda: site.serves_latest(["node3"]), "the moved certificate")
     site.funker.ok("up", "--https-nodes", "2")

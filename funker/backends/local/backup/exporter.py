@@ -18,10 +18,7 @@ from funker.backends.local.builder.snapshot import referenced_snapshots
 from funker.backends.local.control_plane import saved_settings
 from funker.backends.local.state import StateDirectory
 from funker.backends.local.store import FileStore
-from funker.backends.store_backend import (
-    RESTORE_MARKER,
-    stored_keys,
-)
+from funker.backends.store_backend import RESTORE_MARKER, stored_keys
 from funker.backup.archive_format import Summary
 from funker.backup.job_snapshot import count_jobs, has_store, job_snapshot
 from funker.backup.restore_state import require_complete

@@ -23,11 +23,7 @@ from funker.backends.local.control_plane import saved_settings
 from funker.backends.local.process import remove_tree
 from funker.backends.local.state import StateDirectory
 from funker.backends.local.store import FileStore
-from funker.backends.store_backend import (
-    ALERTS,
-    RESTORE_MARKER,
-    stored_keys,
-)
+from funker.backends.store_backend import ALERTS, RESTORE_MARKER, stored_keys
 from funker.backup.errors import BadArchive
 from funker.backup.job_snapshot import count_jobs, has_store
 from funker.backup.reader import Archive, Member

@@ -37,10 +37,7 @@ from funker.backends.swarm.adopted.traefiks import (
 from funker.backends.swarm.adopted.versions import template_hash
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import ImageConfig, Service, ServiceSpec, Task
-from funker.backends.swarm.services.adoption_records import (
-    ADOPTIONS,
-    OWNERSHIPS,
-)
+from funker.backends.swarm.services.adoption_records import ADOPTIONS, OWNERSHIPS
 from funker.backends.swarm.services.components import component_of, is_adoptable, is_adopted_service
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.ownership import Ownership, follow

@@ -12,17 +12,10 @@ from typing import Any
 from funker.backends.errors import NoController
 from funker.backends.installation_format import FIRST_FORMAT
 from funker.backends.labelled_store import HOLD_LABEL, OPERATION_LABEL, ROLLOUT_LABEL
-from funker.backends.store_backend import (
-    RESTORE_MARKER,
-    stored_keys,
-)
+from funker.backends.store_backend import RESTORE_MARKER, stored_keys
 from funker.backends.swarm.backup import image_files, selection, swarm_state
 from funker.backends.swarm.backup.swarm_state import SwarmState
-from funker.backends.swarm.control_plane import (
-    gateway_changes,
-    saved_settings,
-    secrets,
-)
+from funker.backends.swarm.control_plane import gateway_changes, saved_settings, secrets
 from funker.backends.swarm.control_plane.up import kept_image
 from funker.backends.swarm.copier import program
 from funker.backends.swarm.copier.client import Copier, File

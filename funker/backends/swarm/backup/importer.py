@@ -15,10 +15,7 @@ from typing import Any, cast
 import docker.auth
 
 from funker.backends.controller_config import parse_config
-from funker.backends.store_backend import (
-    RESTORE_MARKER,
-    stored_keys,
-)
+from funker.backends.store_backend import RESTORE_MARKER, stored_keys
 from funker.backends.swarm.backup import image_files, swarm_state, volumes
 from funker.backends.swarm.backup.relocation import Relocation
 from funker.backends.swarm.backup.swarm_state import SwarmState

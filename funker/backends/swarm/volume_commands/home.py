@@ -4,10 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from funker.backends.errors import (
-    MissingResource,
-    VolumeUnavailable,
-)
+from funker.backends.errors import MissingResource, VolumeUnavailable
 from funker.backends.models import HomeChange
 from funker.backends.operations.manager import Operations
 from funker.backends.swarm.adopted import owners
@@ -15,13 +12,9 @@ from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Node, Service
 from funker.backends.swarm.rollout import stop_first
 from funker.backends.swarm.services.components import component_of, is_adopted_service
-from funker.backends.swarm.services.exclusion_label import (
-    home_constraints,
-)
+from funker.backends.swarm.services.exclusion_label import home_constraints
 from funker.backends.swarm.services.function_services import Services
-from funker.backends.swarm.services.placement import (
-    hostname,
-)
+from funker.backends.swarm.services.placement import hostname
 from funker.backends.swarm.services.service_reader import (
     container_of,
     desired_replicas,

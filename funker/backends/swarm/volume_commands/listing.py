@@ -8,16 +8,9 @@ from funker.backends.models import VolumeReport
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service
 from funker.backends.swarm.services.components import HOLDER_LABEL, is_adopted_service
-from funker.backends.swarm.services.placement import (
-    hostname,
-)
-from funker.backends.swarm.services.service_reader import (
-    is_function,
-    labels_of,
-)
-from funker.backends.swarm.volume_commands.lookup import (
-    mounting,
-)
+from funker.backends.swarm.services.placement import hostname
+from funker.backends.swarm.services.service_reader import is_function, labels_of
+from funker.backends.swarm.volume_commands.lookup import mounting
 from funker.backends.swarm.volumes import store
 from funker.backends.swarm.volumes.record import VolumeRecord, constraint_for
 from funker.backends.swarm.volumes.rule import Homes, local_mounts, user_of

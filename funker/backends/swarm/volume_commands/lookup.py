@@ -4,24 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from funker.backends.errors import (
-    NoNodeFits,
-    VolumeUnavailable,
-)
+from funker.backends.errors import NoNodeFits, VolumeUnavailable
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import MountSpec, Node, Service
 from funker.backends.swarm.services.components import HOLDER_LABEL, component_of
 from funker.backends.swarm.services.network import STACK
-from funker.backends.swarm.services.placement import (
-    hostname,
-    is_down,
-    require_available,
-)
-from funker.backends.swarm.services.service_reader import (
-    desired_replicas,
-    labels_of,
-    stack_of,
-)
+from funker.backends.swarm.services.placement import hostname, is_down, require_available
+from funker.backends.swarm.services.service_reader import desired_replicas, labels_of, stack_of
 from funker.backends.swarm.temporary_service import runs_once
 from funker.backends.swarm.volumes.record import key_of
 from funker.backends.swarm.volumes.rule import Homes, local_mounts, user_of

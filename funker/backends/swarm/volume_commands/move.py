@@ -8,11 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
-from funker.backends.errors import (
-    BackendError,
-    MissingResource,
-    VolumeUnavailable,
-)
+from funker.backends.errors import BackendError, MissingResource, VolumeUnavailable
 from funker.backends.operations.manager import Operations
 from funker.backends.swarm import image_distribution
 from funker.backends.swarm.copier.client import Copier
@@ -20,9 +16,7 @@ from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import MountSpec, Node, Service, Task
 from funker.backends.swarm.rollout.replica_readiness import wait_for_tasks
 from funker.backends.swarm.services.components import component_of
-from funker.backends.swarm.services.exclusion_label import (
-    home_constraints,
-)
+from funker.backends.swarm.services.exclusion_label import home_constraints
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.placement import (
     REGISTRY_HINT,

@@ -19,11 +19,7 @@ from funker.backends.swarm.engine.objects import Node, Service, ServiceSpec
 from funker.backends.swarm.services import components
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.placement import eligible_nodes, hostname, matching_nodes
-from funker.backends.swarm.services.service_reader import (
-    constraints_of,
-    container_of,
-    variables_of,
-)
+from funker.backends.swarm.services.service_reader import constraints_of, container_of, variables_of
 from funker.backends.swarm.volume_commands.lookup import (
     mount_of,
     mounting,

@@ -10,9 +10,7 @@ import contextlib
 import time
 from collections.abc import Iterator, Sequence
 
-from funker.backends.errors import (
-    Overtaken,
-)
+from funker.backends.errors import Overtaken
 from funker.backends.operations.held import enter_phase
 from funker.backends.operations.manager import Operations
 from funker.backends.swarm import node_exclusion
@@ -20,17 +18,10 @@ from funker.backends.swarm.copier.client import Copier
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Node, Service
 from funker.backends.swarm.rollout import stop_first
-from funker.backends.swarm.services.exclusion_label import (
-    HOME_PREFIX,
-)
+from funker.backends.swarm.services.exclusion_label import HOME_PREFIX
 from funker.backends.swarm.services.function_services import Services
-from funker.backends.swarm.services.service_reader import (
-    desired_replicas,
-    is_function,
-)
-from funker.backends.swarm.volume_commands.lookup import (
-    operation_names,
-)
+from funker.backends.swarm.services.service_reader import desired_replicas, is_function
+from funker.backends.swarm.volume_commands.lookup import operation_names
 from funker.backends.swarm.volumes import store
 from funker.backends.swarm.volumes.keeper import Keeper
 from funker.backends.swarm.volumes.record import Move
