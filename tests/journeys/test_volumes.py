@@ -201,7 +201,8 @@ def test_no_command_deletes_a_database_until_it_is_disposable(
 
 
 @pytest.mark.parametrize(
-    "options", [("--isolation", "process"), ("--isolation", "container", "--no-read-only")]
+    "options",
+    [("--isolation", "process", "--preload"), ("--isolation", "container", "--no-read-only")],
 )
 def test_the_log_warns_of_a_database_that_ends_with_its_call(platform, name, options):
     platform.funker.ok("deploy", platform.write(COUNTER, name), *options)
