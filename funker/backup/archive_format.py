@@ -48,6 +48,8 @@ class SavedVolume(BaseModel, frozen=True):
     size: int
     #: The host name of its node, on a swarm.
     node: str = ""
+    #: When its earlier data was last given up for an empty volume or another copy, in Unix time.
+    given_up_at: float = 0.0
 
 
 class Summary(BaseModel, frozen=True):

@@ -117,6 +117,22 @@ def test_a_restore_in_place_keeps_the_present_files(shared_lab, tmp_path):
             assert "later" in (lab.directory("node1", kept) / "numbers").read_text()
 
 
+def test_a_volume_that_was_given_up_is_not_saved_while_it_is_empty(shared_lab, tmp_path):
+    with new_lab(shared_lab, tmp_path, nodes=1) as lab:
+        funker, key = lab.funker, ("--key", tmp_path / "key")
+        funker.ok(*lab.up)
+        funker.ok("backup", "--new-key", key[1])
+        with lab.app("node1") as name:
+            (lab.directory("node1", name) / "numbers").unlink()
+            funker.ok("volume", "home", name, "node1", "--empty")
+            assert lab.says(f"backup {tmp_path / 'a'}", "empty since its data was given up")
+            (lab.directory("node1", name) / "new").touch()
+            funker.ok("backup", tmp_path / "a")
+            restored = funker.ok("restore", tmp_path / "a", *key, "-y", "--volume", name)
+            assert "was given up" in restored.stderr
+            assert "the restored data is from" in restored.stdout
+
+
 def test_a_copier_that_is_killed_during_the_pause_leaves_nothing_paused(shared_lab, tmp_path):
     with new_lab(shared_lab, tmp_path, nodes=1) as lab:
         lab.funker.ok(*lab.up)

@@ -82,7 +82,7 @@ def test_a_stop_first_worker_with_a_volume_runs_once_through_a_partition_that_is
         lab.funker.ok(*lab.words(f"{name}-worker", name, *options))
         first = lab.running(f"{name}-worker")
         with lab.fault("partition", "node3"):
-            ways_out = "node3 is back. If it is lost, run 'docker node rm node3'"
+            ways_out = "node3 is back. If it is lost, run 'funker restore"
             until(lambda: ways_out in "".join(hook.messages), "a notification", within=180)
         until(lambda: lab.running(f"{name}-worker") - first, "the next replica")
         assert not lab.running(f"{name}-worker") & first

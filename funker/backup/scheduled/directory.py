@@ -47,7 +47,7 @@ class Directory:
 
     @contextlib.contextmanager
     def reading(self, name: str) -> Iterator[IO[bytes]]:
-        with self._errors("read from"):
+        with self._errors(f"read {name} from"):
             file = (self._path / name).open("rb")
         with file:
             yield file

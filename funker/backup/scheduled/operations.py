@@ -1,7 +1,8 @@
 """Tests a destination, makes a backup there, and lists those that it has.
 
 Archives are removed only after a new one is complete, and only those of the same controller. The
-last one that has a volume stays for as long as newer backups fail to save that volume.
+last one that has a volume stays for as long as newer backups fail to save that volume. The
+last one with data that has been given up stays until the user deletes it.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ from __future__ import annotations
 import hashlib
 import secrets
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import IO, Protocol
@@ -26,6 +27,8 @@ from funker.backup.writer import write_error
 
 #: How far the clock of the machine that made a backup may be ahead of this one's.
 _MAX_ARCHIVE_CLOCK_SKEW_S = 3600.0
+#: In `last_saved`, follows the name of a volume in the key of data that has been given up.
+_GIVEN_UP = ", given up after "
 
 
 class Destination(Protocol):
@@ -102,10 +105,7 @@ def back_up(
         with destination.writing(str(name)) as file:
             info = write(file)
         size, sha256, summary = info.size, info.sha256, info.summary
-        # A volume without an entry may be in the previous archive, as after an upgrade.
-        previous = max((old.created for old in existing if old.owner == name.owner), default=0)
-        last_saved = {each: request.last_saved.get(each, previous) for each in summary.failed}
-        last_saved |= {volume.name: name.created for volume in summary.volumes}
+        last_saved = _last_saved(request.last_saved, summary, name, existing)
     removed = []
     retention_error = ""
     for old in map(str, names.expired(existing, name, keep, last_saved.values())):
@@ -125,6 +125,22 @@ def back_up(
         removed=removed,
         retention_error=retention_error,
     )
+
+
+def _last_saved(
+    before: Mapping[str, int], summary: Summary, new: ArchiveName, existing: Sequence[ArchiveName]
+) -> dict[str, int]:
+    """Return the times of the archives to keep, by the data that only they have."""
+    times = [old.created for old in existing if old.owner == new.owner]
+    # A volume without an entry may be in the previous archive, as after an upgrade.
+    previous = max(times, default=0)
+    kept = {data: at for data, at in before.items() if _GIVEN_UP in data and at in times}
+    kept |= {name: before.get(name, previous) for name in summary.failed}
+    for volume in summary.volumes:
+        if (at := before.get(volume.name, new.created)) < min(volume.given_up_at, new.created):
+            kept[f"{volume.name}{_GIVEN_UP}{at}"] = at
+        kept[volume.name] = new.created
+    return kept
 
 
 def _measure(destination: Destination, name: ArchiveName) -> tuple[int, str]:

@@ -34,7 +34,9 @@ class VolumeWriter:
         self._saved: list[SavedVolume] = []
         self._failed: dict[str, str] = {}
 
-    def add(self, name: str, stream: Generator[bytes], *, node: str = "") -> None:
+    def add(
+        self, name: str, stream: Generator[bytes], *, node: str = "", given_up_at: float = 0.0
+    ) -> None:
         """`stream` raises `FunkerError` if the volume can't be saved."""
         report_progress(f"saving {name}")
         member = f"{DIRECTORY}/{len(self._saved) + len(self._failed)}"
@@ -44,7 +46,9 @@ class VolumeWriter:
         except FunkerError as error:
             self.fail(name, error.message)
         else:
-            self._saved.append(SavedVolume(name=name, member=member, size=size, node=node))
+            self._saved.append(
+                SavedVolume(name=name, member=member, size=size, node=node, given_up_at=given_up_at)
+            )
 
     def add_files(
         self,
@@ -53,6 +57,7 @@ class VolumeWriter:
         files: Generator[tuple[tarfile.TarInfo, IO[bytes]]],
         *,
         node: str,
+        given_up_at: float = 0.0,
     ) -> None:
         """Like `add`, for the volume of a component."""
         report_progress(f"saving {name}")
@@ -69,7 +74,11 @@ class VolumeWriter:
             except FunkerError as error:
                 self.fail(name, error.message)
             else:
-                self._saved.append(SavedVolume(name=name, member=member, size=size, node=node))
+                self._saved.append(
+                    SavedVolume(
+                        name=name, member=member, size=size, node=node, given_up_at=given_up_at
+                    )
+                )
 
     def _padded(self, name: str, content: IO[bytes]) -> Iterator[bytes]:
         """Continue a file that breaks off with zeros, because its size is in the archive."""

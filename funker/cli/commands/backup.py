@@ -8,6 +8,7 @@ import os
 import sys
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Annotated
 
@@ -257,7 +258,13 @@ def _restore_data(
 
     with _opened(source, key, is_usable) as (_, opened):
         _require_backend(opened.info.manifest.backend, session.backend_name())
-        members.named(opened, volumes)
+        for volume in members.named(opened, volumes):
+            if volume.given_up_at:
+                at = datetime.fromtimestamp(volume.given_up_at, UTC)
+                output.warn(
+                    f"the data that {volume.name} had until {at:%Y-%m-%d %H:%M} UTC was given up. "
+                    "To restore that, name an archive from before then"
+                )
         if lacks_jobs(opened.info.summary):
             raise BackupError("the archive lacks the jobs", hint="Name an earlier archive.")
         names = ", ".join([*volumes, *(["the jobs"] if jobs else [])])
@@ -267,6 +274,7 @@ def _restore_data(
             # The jobs come first, so that none runs on the restored volumes before the pause.
             lines = backend.restore_jobs(opened, node=node) if jobs else []
             lines += backend.restore_volumes(opened, volumes, node=node) if volumes else []
+    lines.append(f"the restored data is from {_time(opened.info)}")
     return [*lines, _PAUSE_NOTICE] if jobs else lines
 
 

@@ -215,6 +215,22 @@ def test_the_last_archive_with_a_volume_stays_while_later_ones_lack_it(
     assert [report.kind for report in controller.scheduler.health_reports()] == ["last_backup"]
 
 
+@pytest.mark.parametrize("empty_days", [0, 3])
+def test_the_last_archive_with_data_that_was_given_up_stays(controller, empty_days):
+    def run(days, *, failed=None, given_up_at=0):
+        volume = SavedVolume(name="data", member="data/0", size=1, given_up_at=given_up_at)
+        summary = Summary(contents={}, volumes=[] if failed else [volume], failed=failed or {})
+        write = Controller._write
+        controller._write = lambda output: write(controller, output)._replace(summary=summary)
+        controller.run(days * DAY)
+
+    run(1)
+    run(empty_days, failed={"data": "it is empty"})
+    run(6, given_up_at=NOON + DAY)
+    kept, *newest = controller.archive_hours()
+    assert (kept, len(newest), min(newest) > 48) == (15, 3, True)
+
+
 def test_retention_removes_only_the_own_archives_and_unfinished_files(tmp_path: Path) -> None:
     old = ArchiveName(NOON - DAY, "aaaaaaaa")
     foreign = str(old._replace(owner="bbbbbbbb"))

@@ -9,7 +9,7 @@ import contextlib
 from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
-from funker.backends.errors import NoController
+from funker.backends.errors import NoController, VolumeUnavailable
 from funker.backends.installation_format import FIRST_FORMAT
 from funker.backends.labelled_store import HOLD_LABEL, OPERATION_LABEL, ROLLOUT_LABEL
 from funker.backends.store_backend import RESTORE_MARKER, stored_keys
@@ -20,7 +20,7 @@ from funker.backends.swarm.control_plane.up import kept_image
 from funker.backends.swarm.copier import program
 from funker.backends.swarm.copier.client import Copier, File
 from funker.backends.swarm.engine.client import Engine
-from funker.backends.swarm.engine.objects import Service
+from funker.backends.swarm.engine.objects import Node, Service
 from funker.backends.swarm.services import components
 from funker.backends.swarm.services.adoption_records import ADOPTIONS, OWNERSHIPS
 from funker.backends.swarm.services.availability import require_active
@@ -260,16 +260,28 @@ def _add_volumes(
         # A home may have changed, or its node failed, while the volumes before it were saved.
         homes = volume_store.load(engine)
         node = selection.node_of(data, homes, engine.api.tasks())
+        given_up_at = record.given_up_at if (record := homes.record(data.source)) else 0.0
         if any(data.source in move.sources for move in homes.moves):
             writer.fail(data.source, "it is being moved or restored")
         elif isinstance(node, str):
             writer.fail(data.source, node)
+        elif given_up_at and _is_empty(copier, data, node):
+            writer.fail(data.source, "it has been empty since its data was given up")
         elif component := components.component_of(data.users[0]):
             files = counted(copier.files(component, data.mount, node))
-            writer.add_files(data.source, component, files, node=hostname(node))
+            writer.add_files(
+                data.source, component, files, node=hostname(node), given_up_at=given_up_at
+            )
         else:
-            writer.add(data.source, copier.snapshot(data.mount, node), node=hostname(node))
+            stream = copier.snapshot(data.mount, node)
+            writer.add(data.source, stream, node=hostname(node), given_up_at=given_up_at)
     return writer
+
+
+def _is_empty(copier: Copier, data: selection.Data, node: Node) -> bool:
+    with contextlib.suppress(VolumeUnavailable):  # the copy then fails with the reason
+        return not copier.measure([data.mount], node).has_files
+    return False
 
 
 def _omitted(

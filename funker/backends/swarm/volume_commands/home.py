@@ -23,6 +23,7 @@ from funker.backends.swarm.services.service_reader import (
 )
 from funker.backends.swarm.temporary_service import runs_once
 from funker.backends.swarm.volume_commands.lookup import (
+    allowed_for,
     mount_of,
     mounting,
     named_node,
@@ -32,7 +33,7 @@ from funker.backends.swarm.volume_commands.switch import record_home, switching
 from funker.backends.swarm.volumes import store
 from funker.backends.swarm.volumes.keeper import Keeper
 from funker.backends.swarm.volumes.record import Home, VolumeRecord
-from funker.backends.swarm.volumes.rule import Homes, describe
+from funker.backends.swarm.volumes.rule import Homes, describe, restore_command
 from funker.backends.swarm.volumes.survey import Survey
 from funker.progress_log import report_progress, report_warning
 
@@ -56,6 +57,12 @@ def set_home(
         for record, home in () if force else left:
             if homes.node(home):
                 raise _leaves_data_error(record, home, node, empty=empty)
+            if not empty and hostname(node) in record.copies:
+                raise _older_copy_error(record, home, node)
+        if empty:
+            allowed_for(homes, users(), [node])
+        if records:
+            store.give_up(engine, source)
         start_commands = [
             _stop(engine, each) for each in users() if empty and _scales(engine, each)
         ]
@@ -74,7 +81,7 @@ def set_home(
         report_warning(f"nothing has mounted a {describe(source)} so far: see `funker volume ls`")
     if empty and any(record.component == "jobs" for record in records):
         start_commands.append("funker up --new-jobs")
-    previous = sorted({home.hostname for _, home in left})
+    previous = sorted({home.hostname for _, home in left if homes.node(home)})
     return HomeChange(tuple(previous), tuple(filter(None, start_commands)))
 
 
@@ -89,6 +96,15 @@ def _leaves_data_error(
         problem,
         hint=f"To give up the data on {home.hostname}, add `--force`. To take it along while that "
         "node is available, use `funker volume move`.",
+    )
+
+
+def _older_copy_error(record: VolumeRecord, home: Home, node: Node) -> VolumeUnavailable:
+    source, name = record.source, hostname(node)
+    return VolumeUnavailable(
+        f"the copy of {source} on {name} ({record.describe_copy(name)}) lacks all that was written "
+        f"on {home.hostname}",
+        hint=f"A backup may be newer: {restore_command(source)}. To use this copy, add `--force`.",
     )
 
 
@@ -142,8 +158,8 @@ def _require_content(
         )
     if content != "files" and not empty:
         problem = f"{name} has no files in a {data}"
-        remedy = "Restore them there first"
-        if record and node["ID"] not in record.node_ids:
+        remedy = f"Restore them with {restore_command(source)}"
+        if record and node["ID"] not in record.node_ids and any(map(homes.node, record.homes)):
             remedy += f", or copy them with `funker volume move {source} {name}`"
         raise MissingResource(
             problem if content else f"Funker can't read a {data} on {name}",

@@ -9,11 +9,21 @@ from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import MountSpec, Node, Service
 from funker.backends.swarm.services.components import HOLDER_LABEL, component_of
 from funker.backends.swarm.services.network import STACK
-from funker.backends.swarm.services.placement import hostname, is_down, require_available
-from funker.backends.swarm.services.service_reader import desired_replicas, labels_of, stack_of
+from funker.backends.swarm.services.placement import (
+    eligible_nodes,
+    hostname,
+    is_down,
+    require_available,
+)
+from funker.backends.swarm.services.service_reader import (
+    constraints_of,
+    desired_replicas,
+    labels_of,
+    stack_of,
+)
 from funker.backends.swarm.temporary_service import runs_once
 from funker.backends.swarm.volumes.record import key_of
-from funker.backends.swarm.volumes.rule import Homes, local_mounts, user_of
+from funker.backends.swarm.volumes.rule import Homes, is_placed_by_funker, local_mounts, user_of
 
 
 def mounting(services: Sequence[Service], source: str) -> list[Service]:
@@ -49,6 +59,26 @@ def named_node(homes: Homes, name: str) -> Node:
         raise NoNodeFits(f"the swarm has {problem} {name}", hint=hint)
     require_available(named[0])
     return named[0]
+
+
+def allowed_for(homes: Homes, users: Sequence[Service], nodes: Sequence[Node]) -> Sequence[Node]:
+    """Return the nodes to which the users can follow their volume. Raises `NoNodeFits`.
+
+    A user that no available node allows doesn't count. It can't be updated before its volume has
+    an available home, so its constraints are changed afterwards.
+    """
+    for user in users:
+        spec = user["Spec"]
+        allowed = eligible_nodes({}, homes.allowed(spec))
+        if allowed and (is_placed_by_funker(spec) or component_of(user)):
+            names = " or ".join(map(hostname, nodes))
+            if not (nodes := [node for node in nodes if node in allowed]):
+                raise NoNodeFits(
+                    f"{spec['Name']} may not run on {names}: "
+                    f"it needs {' and '.join(constraints_of(spec)) or 'its platform'}",
+                    hint=f"Choose another node, such as {hostname(allowed[0])}.",
+                )
+    return nodes
 
 
 def require_stoppable(engine: Engine, user: Service) -> None:

@@ -176,7 +176,8 @@ def _require_able_to_follow(engine: Engine, plan: _Plan, user: Service, destinat
     if needed and not matching_nodes(template, [destination]):
         raise VolumeUnavailable(
             f"{name} may not run on {node}: it needs {' and '.join(constraints) or 'its platform'}",
-            hint="Deploy it without that constraint first. It stays with its volume.",
+            hint=f"Remove that constraint first, as with `funker update {name} --unset constraint`."
+            " It stays with its volume.",
         )
     if is_function(user):
         timeout_s = image_distribution.COMMAND_TIMEOUT_S

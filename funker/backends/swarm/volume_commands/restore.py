@@ -21,6 +21,7 @@ from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.placement import eligible_nodes, hostname, matching_nodes
 from funker.backends.swarm.services.service_reader import constraints_of, container_of, variables_of
 from funker.backends.swarm.volume_commands.lookup import (
+    allowed_for,
     mount_of,
     mounting,
     named_node,
@@ -130,14 +131,7 @@ def _by_node(
     for volume in volumes:
         nodes = [named_node(homes, node_name)] if node_name else eligible_nodes({}, homes.nodes)
         users = mounting(services, volume.name)
-        for user in (each for each in users if _follows_its_volume(each)):
-            if not (nodes := [node for node in nodes if node in homes.allowed(user["Spec"])]):
-                raise NoNodeFits(
-                    f"{user['Spec']['Name']} may not run on {node_name or 'any available node'}: "
-                    f"it needs {' and '.join(constraints_of(user['Spec'])) or 'its platform'}",
-                    hint="Choose another `--node`, or remove that constraint first.",
-                )
-        node = _best_node(volume, users, nodes, homes, local_node_id)
+        node = _best_node(volume, users, allowed_for(homes, users, nodes), homes, local_node_id)
         groups.setdefault(node["ID"], (node, []))[1].append(volume)
     return [*groups.values()]
 
@@ -165,10 +159,6 @@ def _best_node(
             node["ID"] == local_node_id,
         ),
     )
-
-
-def _follows_its_volume(user: Service) -> bool:
-    return is_placed_by_funker(user["Spec"]) or bool(components.component_of(user))
 
 
 def _restore(
@@ -223,7 +213,12 @@ def _warn_of_placement(engine: Engine, sources: Sequence[str], node: Node) -> No
             )
         for spec in (user["Spec"] for user in users if not components.component_of(user)):
             if is_placed_by_funker(spec):
-                if obstacle := homes.obstacle(spec):
+                if node["ID"] not in {each["ID"] for each in homes.allowed(spec)}:
+                    report_warning(
+                        f"{spec['Name']} may not run on {hostname(node)} yet. Run `funker update "
+                        f"{spec['Name']} --unset constraint`, or deploy it if that lacks its image"
+                    )
+                elif obstacle := homes.obstacle(spec):
                     report_warning(f"{spec['Name']} can't start yet: {obstacle}")
             elif [each["ID"] for each in matching_nodes(spec["TaskTemplate"], homes.nodes)] != [
                 node["ID"]

@@ -68,6 +68,8 @@ class VolumeRecord(Record, frozen=True):
     home_until: dict[str, float] = {}
     #: The host names of the destinations of cancelled moves.
     incomplete: frozenset[str] = frozenset()
+    #: When a command last chose other data than the home's, in Unix time. 0 if none has.
+    given_up_at: float = 0.0
 
     @property
     def key(self) -> str:

@@ -85,6 +85,10 @@ def describe(source: str) -> str:
     return f"path {source}" if source.startswith("/") else f"volume {source}"
 
 
+def restore_command(source: str) -> str:
+    return f"`funker restore BACKUP --key FILE --volume {source}`"
+
+
 def home_on(node: Node) -> Home:
     return Home(node_id=node["ID"], hostname=hostname(node))
 
@@ -252,7 +256,10 @@ class Homes:
         name = hostname(node) if node else home.hostname
         data, command = f"its {describe(source)}", f"funker volume home {source}"
         if node is None:
-            fix = f"To use another copy, run `{command} NODE`, with `--empty` if there is none"
+            fix = (
+                f"Run {restore_command(source)}. Without a backup, choose another copy with "
+                f"`{command} NODE`, or add `--empty`"
+            )
             return Finding(f"{data} is on {name}, which has left the swarm", fix)
         if spec and node not in self.allowed(spec):
             return Finding(
@@ -264,10 +271,13 @@ class Homes:
         if state := _AWAY.get(node_state(node)):
             fix = f"To make it available, run `docker node update --availability active {name}`"
             if state == "down":
-                fix = f"Wait until {name} is back. If it is lost, run `docker node rm {name}`"
+                fix = f"Wait until {name} is back. If it is lost, run {restore_command(source)}"
             return Finding(f"{data} is on {name}, which is {state}", fix)
         if home.is_replaced:
-            fix = f"Restore its files and run `{command} {name}`, or add `--empty` to start anew"
+            fix = (
+                f"Run {restore_command(source)}. Or put its files back and run `{command} {name}`, "
+                "with `--empty` to start anew"
+            )
             return Finding(f"{data} on {name} was deleted or replaced", fix)
         if home.stamp and not has_label(node, record.key):
             fix = f"If that doesn't end, `{command} {name}` accepts it as it is"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import time
 from collections.abc import Callable, Mapping
 from typing import Any
 
@@ -52,6 +53,11 @@ def change(engine: Engine, source: str, apply: Callable[[VolumeRecord], VolumeRe
         if (changed := apply(record)) == record or save(engine, changed):
             return
     raise unreadable_error(source)
+
+
+def give_up(engine: Engine, source: str) -> None:
+    """Record that a volume's data is being replaced, so that its last backup is kept."""
+    change(engine, source, lambda record: record.model_copy(update={"given_up_at": time.time()}))
 
 
 def unreadable_error(source: str) -> BackendError:

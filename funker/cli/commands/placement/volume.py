@@ -60,7 +60,10 @@ def home(
         bool, typer.Option("--empty", help="Use a node without data, and leave the users stopped.")
     ] = False,
     force: Annotated[
-        bool, typer.Option("--force", help="Leave a home that is still in the swarm, and its data.")
+        bool,
+        typer.Option(
+            "--force", help="Leave a home that is still in the swarm, or use an older copy."
+        ),
     ] = False,
 ) -> None:
     """Use a node's copy of a volume, as after the loss of a disk.

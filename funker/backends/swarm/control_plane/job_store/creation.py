@@ -73,6 +73,7 @@ def replace_lost(engine: Engine, specs: Specs, *, keeps_jobs: bool) -> Node:
             f"down`, and on that node `docker volume rm {source}`.",
         )
     component_homes.assign(engine, jobs, [node])
+    store.give_up(engine, component_homes.source_of(jobs))
     return node
 
 

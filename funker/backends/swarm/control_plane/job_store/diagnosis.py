@@ -56,8 +56,8 @@ def diagnose(
     if labelled and not eligible_nodes({}, labelled):
         return ControllerFailed(
             f"jobs wait for {names}, whose disk has them: the node is {node_state(labelled[0])}",
-            hint="They run when the node is back. If its disk is lost, start without the old jobs: "
-            "`funker up --new-jobs`.",
+            hint="They run when the node is back. If its disk is lost, `funker restore --jobs` "
+            "brings back those of a backup. To start without them: `funker up --new-jobs`.",
         )
     if tasks and state_of(tasks[-1]) == "pending" and error_of(tasks[-1]):
         return ControllerFailed(

@@ -65,6 +65,15 @@ def test_the_owner_of_another_service_is_told_its_new_constraint(swarm, run):
     assert f"`docker service update {options} app`" in warning
 
 
+def test_a_function_whose_constraint_names_the_lost_node_is_restored_first(swarm, run):
+    swarm.run(app(constraints=["node.hostname==b"]), "b")
+    swarm.play("down")
+    node, _, (warning,) = run("a")
+    assert (node, swarm.allowed()) == ("a", "")
+    assert "`funker update app --unset constraint`" in warning
+    assert swarm.homes.obstacle(app()) is None, "the update would be refused"
+
+
 def test_nothing_is_stopped_for_a_node_that_is_ruled_out_or_too_full(swarm, run):
     swarm.run(app(constraints=["node.hostname!=a"]), "b")
     swarm.play()

@@ -382,9 +382,25 @@ def test_leaving_a_home_that_is_in_the_swarm_needs_force(swarm, set_home, steps,
 def test_after_the_home_has_left_the_users_start_only_on_a_copy(swarm, set_home, empty, commands):
     swarm.nodes.remove(swarm.node("b"))
     assert "`funker volume home data NODE`" in swarm.homes.obstacle(swarm.spec()).fix
-    assert set_home(empty=empty).start_commands == commands
+    assert swarm.homes.obstacle(swarm.spec()).fix.startswith("Run `funker restore ")
+    if not empty:
+        with pytest.raises(VolumeUnavailable, match=r"on c \(home until 20.*written on b"):
+            set_home()
+    assert not swarm.homes.record("data").given_up_at
+    change = set_home(empty=empty, force=not empty)
+    assert (change.previous, change.start_commands) == ((), commands)
+    assert swarm.homes.record("data").given_up_at
     swarm.play()
     assert swarm.spec()["Mode"]["Replicated"]["Replicas"] == (0 if empty else 1)
+
+
+def test_an_empty_home_is_refused_on_a_node_that_a_function_could_not_use(swarm, monkeypatch):
+    monkeypatch.setattr(Survey, "content", lambda *_: {"c": "empty"})
+    swarm.run(app(constraints=["node.hostname!=c"]), "b")
+    swarm.play()
+    with pytest.raises(BackendError, match="app may not run on c"):
+        Swarm(swarm.engine).set_volume_home("data", "c", empty=True, force=True)
+    assert swarm.homes.record("data").node_ids == {"b"}
 
 
 def test_a_sleeping_adopted_service_stays_stopped_on_an_empty_volume(swarm, monkeypatch):
