@@ -69,8 +69,12 @@ class Outcome(NamedTuple):
 
 def previous_of(spec: FunctionSpec) -> Previous:
     settings = origins.marked(last_applied.read(spec), spec)
-    options = last_applied.options(spec.labels)
-    return Previous(settings, _unrecorded_options(spec, settings) if options is None else options)
+    if (options := last_applied.options(spec.labels)) is not None:
+        return Previous(settings, options)
+    # No deploy up to release 0.4.0 has named `preload`, so the upgrade counts as an option.
+    implied = {"preload": True} if spec.preload else {}
+    options = _unrecorded_options(spec, settings) | dict.fromkeys(implied, SetBy.OPTION)
+    return Previous({**settings, **implied}, options)
 
 
 def _unrecorded_options(spec: FunctionSpec, settings: Fields) -> dict[str, SetBy]:

@@ -20,7 +20,7 @@ from funker.spec.versions import DeployInfo, is_same, rollback_target
 from tests.backend_cases import local, on_backends, on_both_backends, swarm
 from tests.contract.conftest import ISOLATIONS
 from tests.contract.test_changes import load, until_more
-from tests.deploying import deploy_spec
+from tests.deploying import deploy_spec, plan_for
 from tests.waiting import until
 
 DEPLOY_INFO = DeployInfo(by="ann@laptop", message="a test", commit="9f3c2a1")
@@ -113,16 +113,17 @@ def test_no_pending_change_brings_back_a_removed_function(platform) -> None:
     other = seen.changed(timeout=9)
 
     deployer = Deployer(backend)
+    plan = plan_for(deployer, other)
 
     def remove(line: str) -> None:
         if "cancelling" not in line and name in backend.deployed():
             Context().run(backend.remove, name, wait=False)
 
     with progress_handler(remove), pytest.raises(Overtaken):
-        deploy_spec(deployer, other)
+        deployer.apply(plan)
     assert name not in backend.deployed()
     with pytest.raises(Removed):
-        deploy_spec(deployer, other)
+        deployer.apply(plan)
     with pytest.raises(Removed):
         backend.roll_back(version, about=DEPLOY_INFO)
     with pytest.raises(FunctionNotFound):

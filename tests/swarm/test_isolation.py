@@ -140,7 +140,7 @@ def test_without_preload_a_call_has_the_files_that_it_has_in_a_container(
     call = deployed(source, "--mount", "type=tmpfs,target=/tmp/kept", preload="--no-preload")
     assert call({}, {}) == [[["kept"], [], "mine"], [["kept"], ["z"], "mine"]]
 
-    volume = ("--volume", f"{module_names('data')}:/tmp")
+    volume = ("--mount", f"source={module_names('data')},target=/tmp")
     refused = funker("deploy", source, module_names("other"), "--isolation", "process", *volume)
     assert refused.code
     assert "--isolation container" in refused.stderr

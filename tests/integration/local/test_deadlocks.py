@@ -26,7 +26,7 @@ def handle(own, other=None, begin=""):
 def test_two_functions_with_a_single_replica_each_don_t_block_each_other(machine) -> None:
     machine.up()
     for name in ("order", "price"):
-        machine.deploy(CALLS_OTHER, name, isolation="process", slots=1)
+        machine.deploy(CALLS_OTHER, name, isolation="process", preload=True, slots=1)
     pairs = [("order", "price"), ("price", "order")]
 
     def are_busy() -> bool:
