@@ -44,7 +44,7 @@ from funker.protocol.key_files import ROUTER_NAME
 from funker.util import open_files
 from funker_runtime import secret_variables
 from funker_runtime.handlers import lambda_environment
-from funker_runtime.handlers.loader import command, load
+from funker_runtime.handlers.loader import load
 from funker_runtime.invocation.handler import Handler
 from funker_runtime.isolation import worker
 from funker_runtime.sdk.wrapping import prepare_handler
@@ -52,6 +52,7 @@ from funker_runtime.settings import (
     GATEWAY_URL,
     SettingError,
     Settings,
+    command,
     endpoint,
     function_token,
     identity,

@@ -68,6 +68,7 @@ import math
 import os
 import re
 import socket
+import sys
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
@@ -413,3 +414,8 @@ def _number(environ: Mapping[str, str], name: str, default: int, expected: str) 
     if match is None or int(match[1]) == 0:
         raise SettingError(f"{name}: expected {expected}, got {text!r}")
     return int(match[1])
+
+
+def command() -> list[str] | str:
+    """Return the program that runs instead of a handler, as words or as text. Empty for none."""
+    return sys.argv[1:] or os.environ.get("FUNKER_COMMAND", "")

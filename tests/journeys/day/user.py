@@ -143,6 +143,8 @@ class User:
         return directory
 
     def deploy(self, name: str, code: str, *options: str) -> None:
+        if "process" in options and "--preload" not in options:  # each call opens the ledger
+            options += ("--writable", str(self.soak.deployment.harness.ledger_path))
         self.run(
             "deploy",
             "--reset",

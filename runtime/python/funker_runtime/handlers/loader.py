@@ -22,11 +22,6 @@ class HandlerError(Exception):
     """Raised if a handler or command can't be resolved. The message explains what is wrong."""
 
 
-def command() -> list[str] | str:
-    """Return the program that runs instead of a handler, as words or as text. Empty for none."""
-    return sys.argv[1:] or os.environ.get("FUNKER_COMMAND", "")
-
-
 def load(name: str) -> Handler:
     """Import and return the handler `module:callable`. The path may be dotted (`app:api.handle`).
 

@@ -15,7 +15,6 @@ import sys
 from collections.abc import Callable, Collection, Iterator
 from typing import Any
 
-import funker
 from funker.protocol.messages import JSON
 from funker_runtime import linux
 from funker_runtime.codec.arguments import FORM
@@ -47,6 +46,7 @@ def rehearse(*, is_python: bool) -> None:
     with contextlib.suppress(Exception):
         for name in _modules(_FOR_ALL + _FOR_PYTHON if is_python else _FOR_ALL):
             importlib.import_module(name)
+        funker = sys.modules["funker"]  # its names load on first use
         for name in funker.__all__ if is_python else ():
             getattr(funker, name)
         _call(_echo, {"content_type": FORM, "http": _GET}, b"x=a")

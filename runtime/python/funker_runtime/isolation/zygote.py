@@ -24,11 +24,11 @@ import os
 import socket
 import sys
 import time
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, NoReturn
 
 from funker_runtime import linux
 from funker_runtime.codec import error_report
-from funker_runtime.handlers.loader import command
 from funker_runtime.invocation import worker_link
 from funker_runtime.invocation.handler import RawHandler
 from funker_runtime.isolation import rehearsal, worker
@@ -40,12 +40,12 @@ from funker_runtime.isolation.fork_per_call import (
 )
 from funker_runtime.isolation.huge_pages import collapse_pages
 from funker_runtime.sandbox import cleanup, emptied_tmp, private_tmp, residue, shared_memory
-from funker_runtime.settings import SettingError
+from funker_runtime.settings import SettingError, command
 
 if TYPE_CHECKING:
     from funker_runtime.invocation.handler import Handler
     from funker_runtime.sandbox.call_setup import CallSetup
-    from funker_runtime.settings import Settings
+    from funker_runtime.settings import Settings, command
 
 #: The zygote exits if more supervisors than this die within `DEATH_WINDOW_S`, since no call can
 #: run on this machine then.
@@ -96,13 +96,19 @@ def main(
     Zygote(control, load, setup, settings).run()
 
 
+def _volume_targets() -> Iterator[str]:
+    from funker_runtime.storage.volumes import volumes_of  # only local replicas read the targets
+
+    yield from (volume.target for volume in volumes_of(os.environ))
+
+
 def _prepare(
     loader: worker.Loader, settings: Settings, start_times: shared_memory.CallStartTimes
 ) -> tuple[Handler | None, CallSetup]:
     """Return the handler if it is preloaded, and the sandbox. Raises what the import raises."""
     paths = [shared_memory.DIRECTORY] if shared_memory.make_private() else []
     function = loader(settings) if settings.preload else None
-    if function is None and emptied_tmp.prepare(settings):
+    if function is None and emptied_tmp.prepare(settings, _volume_targets()):
         paths.append(private_tmp.DIRECTORY)
     swept = [shared_memory.SweptDirectory(path, start_times) for path in paths]
     if function is not None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Iterable
 
 from funker_runtime import linux
 from funker_runtime.sandbox import private_tmp, writable_paths
@@ -13,10 +14,11 @@ from funker_runtime.settings import SettingError, Settings
 # ruff: noqa: PTH118, PTH208
 
 
-def prepare(settings: Settings) -> bool:
+def prepare(settings: Settings, volumes: Iterable[str]) -> bool:
     """Return whether /tmp belongs to this replica alone, so that it may be emptied after a call.
 
-    Call this in the zygote. Raises `SettingError` if a container's /tmp has others' files.
+    Call this in the zygote, with the targets of the function's volumes, which stay visible. Raises
+    `SettingError` if a container's /tmp has others' files.
     """
     if DIRECTORY in map(os.path.normpath, settings.writable):
         return False
@@ -31,10 +33,7 @@ def prepare(settings: Settings) -> bool:
     # The Landlock rules that hide the key of `--no-internet` would hide a new mount, too.
     if not (settings.internet and private_tmp.is_possible()):
         return False
-    from funker_runtime.storage.volumes import volumes_of
-
-    targets = [volume.target for volume in volumes_of(os.environ)]
-    private_tmp.mount_for_slot([*settings.writable, *filter(os.path.isdir, targets)])
+    private_tmp.mount_for_slot([*settings.writable, *filter(os.path.isdir, volumes)])
     os.environ.update(TMPDIR=DIRECTORY, HOME=DIRECTORY)  # as in a container
     return True
 

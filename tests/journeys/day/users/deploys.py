@@ -12,7 +12,7 @@ from tests.faults.judge.listings import REPORT_DELAY_S
 from tests.faults.kinds import BAD_VERSION
 from tests.journeys.day.user import User
 
-QUICK = ("--isolation", "process")
+QUICK = ("--isolation", "process", "--preload")
 
 
 class Developer(User):

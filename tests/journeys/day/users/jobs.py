@@ -33,8 +33,15 @@ class Newsletter(User):
     def set_up(self) -> None:
         # Engines that share a machine each report all its cores, so the autoscaler overloads it.
         replicas = math.ceil(self.max_replicas * self.soak.plan.load)
-        self.deploy("letter", NOTE, "--isolation", "process", "--max", str(replicas))
-        self.deploy("newsletter", SUBMIT, "--isolation", "process", f"--timeout={self.timeout}s")
+        self.deploy("letter", NOTE, "--isolation", "process", "--preload", "--max", str(replicas))
+        self.deploy(
+            "newsletter",
+            SUBMIT,
+            "--isolation",
+            "process",
+            "--preload",
+            f"--timeout={self.timeout}s",
+        )
 
     def step(self) -> None:
         key, due = f"{self.name}-{time.time():.0f}", time.time() + 30
@@ -69,7 +76,7 @@ class RetryingJobUser(User):
 
     def set_up(self) -> None:
         self._jobs: list[tuple[str, str]] = []
-        self.deploy("invoice", INVOICE, "--isolation", "process")
+        self.deploy("invoice", INVOICE, "--isolation", "process", "--preload")
         fault = Fault(kind=BAD_VERSION, function="invoice", began=time.time())
         self.soak.ledger.faults.append(fault)
 
@@ -122,8 +129,14 @@ class CallbackUser(User):
     """Submits jobs whose results go to another function."""
 
     def set_up(self) -> None:
-        self.deploy("ship", NOTE.replace("return key", "return [key]"), "--isolation", "process")
-        self.deploy("shipped", SHIPPED, "--isolation", "process")
+        self.deploy(
+            "ship",
+            NOTE.replace("return key", "return [key]"),
+            "--isolation",
+            "process",
+            "--preload",
+        )
+        self.deploy("shipped", SHIPPED, "--isolation", "process", "--preload")
 
     def step(self) -> None:
         with self.operation(runs=2) as operation:
@@ -141,7 +154,15 @@ class Clock(User):
             self.pause(60 - second)
         minute = "int(funker.job_info().scheduled_at.timestamp() / 60)"
         code = "import funker\n" + NOTE.replace("begin(key)", f'begin(f"clock-{{{minute}}}")')
-        words = ("--schedule", "* * * * *", "--schedule-missed", "all", "--isolation", "process")
+        words = (
+            "--schedule",
+            "* * * * *",
+            "--schedule-missed",
+            "all",
+            "--isolation",
+            "process",
+            "--preload",
+        )
         self.deploy("tick", code, *words)
         self._last = int(time.time() / 60)
 

@@ -28,7 +28,7 @@ class OutageUser(User):
 
     def step(self) -> None:
         with self.operation(runs=0) as release:
-            self.deploy(OUTAGE_FUNCTION, FAILING, "--isolation", "process")
+            self.deploy(OUTAGE_FUNCTION, FAILING, "--isolation", "process", "--preload")
         if self.has_failed(release):
             return
         with self.fault(BAD_VERSION, function=OUTAGE_FUNCTION) as outage:
@@ -49,5 +49,5 @@ class OutageUser(User):
 
     def _repair(self) -> bool:
         with self.operation(runs=0) as repair:
-            self.deploy(OUTAGE_FUNCTION, WORKING, "--isolation", "process")
+            self.deploy(OUTAGE_FUNCTION, WORKING, "--isolation", "process", "--preload")
         return not self.has_failed(repair)

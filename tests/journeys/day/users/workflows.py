@@ -16,7 +16,7 @@ class Approver(User):
 
     def set_up(self) -> None:
         self._orders: list[str] = []
-        self.deploy("purchase", PURCHASE, "--isolation", "process", "--workflow")
+        self.deploy("purchase", PURCHASE, "--isolation", "process", "--preload", "--workflow")
 
     def step(self) -> None:
         with self.operation() as operation:
@@ -57,7 +57,7 @@ class Traveller(User):
 
     def set_up(self) -> None:
         self._steps = 0
-        isolation = ("--isolation", "process")
+        isolation = ("--isolation", "process", "--preload")
         self.deploy("quote", QUOTE, *isolation, "--idempotent")
         self.deploy("trip", TRIP, *isolation)
         self.deploy("bank", BANK, *isolation, "--may-call", "funker.jobs,funker.signal:trip")
@@ -112,7 +112,7 @@ class EventPlanner(User):
     callers = 2
 
     def set_up(self) -> None:
-        isolation = ("--isolation", "process")
+        isolation = ("--isolation", "process", "--preload")
         self.deploy("guest", NOTE, *isolation, "--subscribe", "party.planned")
         self.deploy("party", PARTY, *isolation)
         self.pause(5)  # new subscribers get events from a few seconds after their deploy
@@ -155,7 +155,7 @@ class WorkflowCanaryUser(User):
 
     interval_s = 200.0
     callers = 2
-    options = ("--isolation", "process", "--workflow")
+    options = ("--isolation", "process", "--preload", "--workflow")
 
     def set_up(self) -> None:
         self._steps = 0
