@@ -68,7 +68,7 @@ class McpClient(User):
             "import time\nfrom notes import begin\n"
             "def handle(key: str, seconds: int):\n    begin(key); time.sleep(seconds); return 'ok'"
         )
-        self.deploy("research", code, "--isolation=process", "--no-internet", "--timeout=90s")
+        self.deploy("research", code, "--isolation", "process", "--no-internet", "--timeout=90s")
 
     def step(self) -> None:
         for seconds in (0, 0, 65 if self.soak.plan.seconds >= 600 else 6):
@@ -95,7 +95,7 @@ class StrictMcpClient(User):
     interval_s = 30.0
 
     def set_up(self) -> None:
-        self.deploy("tool-report", REPORT, "--isolation=process")
+        self.deploy("tool-report", REPORT, "--isolation", "process")
 
     def step(self) -> None:
         for rows, size in ((None, 300_000), (1.0, 100_000)):
