@@ -162,7 +162,7 @@ def _update_config(function: FunctionConfig) -> dict[str, str]:
 
 def _policies(function: FunctionConfig) -> dict[str, str]:
     """Return the policies as labels, omitting scaling defaults: one label enables autoscaling."""
-    defaults = write_policies(function.changed(scale=ScalePolicy()))
+    defaults = write_policies(function.model_copy(update={"scale": ScalePolicy()}))
     labels = write_policies(function)
     return {
         label: text

@@ -340,10 +340,13 @@ def renew_runtime(session: Session, name: str, *, registry: str | None) -> Deplo
         require_current(session.backend().find(name).name, session.environ)
         return None
     from funker.backends.swarm import runtime_upgrade
+    from funker.backends.swarm.images import is_too_old
     from funker.deploy.database_guard import require_saved
 
-    def precondition() -> None:
-        require_saved(session.backend(), session.backend().find(name).spec, "a rebuild")
+    def precondition(old_image: str) -> None:
+        # Too old a runtime reports to no current router, and `funker up` waits for its rebuild.
+        if not is_too_old(session.engine(), old_image):
+            require_saved(session.backend(), session.backend().find(name).spec, "a rebuild")
 
     return runtime_upgrade.upgrade_runtime(
         session.engine(), name, registry=registry, precondition=precondition

@@ -14,7 +14,6 @@ from funker.backends.operations.manager import Operations
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service
 from funker.backends.swarm.image_renewal import renew_image, set_image
-from funker.backends.swarm.images import is_too_old
 from funker.backends.swarm.leftovers import SwarmLeftovers
 from funker.backends.swarm.rollout.service_change import ServiceEdit
 from funker.backends.swarm.rollout.version_update import ServiceRollout, running_version
@@ -37,13 +36,13 @@ def upgrade_runtime(
     name: str,
     *,
     registry: str | None,
-    precondition: Callable[[], None] = lambda: None,
+    precondition: Callable[[str], None] = lambda _: None,
 ) -> Deployment | None:
     """Add the current runtime to a function's image, and deploy the new image.
 
     Returns None if the image already has the current runtime. The new image is pushed to
-    `registry`, which defaults to the old image's registry. `precondition` raises to prevent the
-    replacement of the replicas, unless their runtime is too old to report to a current router.
+    `registry`, which defaults to the old image's registry. `precondition` gets the old image, and
+    raises to prevent the replacement of the replicas.
     """
     engine.require_manager()
     require_undrained(engine)
@@ -59,8 +58,7 @@ def upgrade_runtime(
             f"{name} belongs to the stack {stack}, which has to name its new image: {display_name}",
             hint="Write it as `image:` into the stack's file, and `docker stack deploy` that.",
         )
-    if not is_too_old(engine, old_image):  # `funker up` waits for this rebuild
-        precondition()
+    precondition(old_image)
     operations = Operations(SwarmStore(engine), SwarmLeftovers(engine))
     with operations.hold("rebuild", name), engine.errors():
         service = Services(engine).existing(name)

@@ -30,7 +30,7 @@ SERVERS = {
     **fleet_function.SCOPES,
 }
 CONFIG = {"name": "add", "image": "add:1"}
-ENTRY = {"config": CONFIG, "built": {}, "settings": {}, "hidden": [], "options": []}
+ENTRY = {"config": CONFIG, "built": {}, "settings": {}, "hidden": [], "options": {}}
 #: Arguments by parameter name. Other parameters get a value of their type.
 ARGUMENTS = {
     "after": "1d" * 16,

@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from funker import __version__
+from funker.backends.store_backend import _ROLLOUT_CODEC as CODEC
 from funker.spec.rollout import CallCount, RolloutRecord, canary_id, version_id
 from funker.spec.versions import DEPLOY_LABEL, NUMBER_LABEL
 
@@ -45,10 +45,9 @@ def test_each_phase_and_outcome_has_a_summary(record, state):
 
 
 def test_a_record_is_stored_in_the_format_that_earlier_releases_read():
-    stored = json.loads(json.dumps(RECORD.to_json()))
+    stored = json.loads(CODEC.encode(RECORD))
     assert stored == {
         "format": 1,
-        "funker": __version__,
         "function": "add",
         "kind": "deploy",
         "id": "1",
@@ -67,15 +66,16 @@ def test_a_record_is_stored_in_the_format_that_earlier_releases_read():
         "last_good": "",
         "revision": 0,
     }
-    assert RolloutRecord.from_json(stored) == RECORD
+    stored["funker"] = "0.4.0"  # which no release reads
+    assert CODEC.decode(json.dumps(stored).encode()) == RECORD
     del stored["new_4xx"], stored["old_4xx"]  # as up to release 0.2.0-5
-    assert RolloutRecord.from_json(stored) == RECORD
+    assert CODEC.decode(json.dumps(stored).encode()) == RECORD
 
 
 @pytest.mark.parametrize("fields", [{"format": 2}, {"phase": "paused"}])
 def test_a_record_of_a_later_release_is_not_read(fields):
     with pytest.raises(ValueError, match="later release"):
-        RolloutRecord.from_json(RECORD.to_json() | fields)
+        CODEC.decode(json.dumps(RECORD.to_json() | fields).encode())
 
 
 def test_counts_begin_at_the_first_report_and_continue_after_a_reset():
