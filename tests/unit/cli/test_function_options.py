@@ -45,6 +45,7 @@ def test_run_and_dev_accept_all_function_options_of_deploy(command):
         "--canary",
         "--check",
         "--key",
+        "--verbose",
     }
     assert options_of("deploy") - deploy_only - {"path"} <= options_of(command) | {"name"}
 
