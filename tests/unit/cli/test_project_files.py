@@ -44,10 +44,10 @@ def test_a_secret_file_is_stored_unchanged_whatever_it_contains(run_cli, fake_ba
 
 
 @pytest.mark.parametrize("case", NAMES_WITHOUT_A_VALUE)
-def test_an_env_file_with_only_the_name_of_an_unset_variable_sets_nothing(
-    run_cli, fake_backend, case
-):
+def test_a_stray_line_of_an_env_file_is_refused_and_not_shown(run_cli, fake_backend, case):
     Path("variables.env").write_bytes(CONTENTS[case])
     code, _, err = run_cli("deploy")
-    assert code == 0, err[-300:]
-    assert fake_backend.specs["a"].env == {"B": ""}
+    assert code == 2
+    assert "variables.env:1: expected a variable" in err
+    assert CONTENTS[case][:20].decode() not in err
+    assert "a" not in fake_backend.specs
