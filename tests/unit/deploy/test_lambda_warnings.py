@@ -17,8 +17,9 @@ VOLUME = Mount.parse("type=volume,source=files,target=/tmp")
     [
         (LAMBDA, False, {}, ""),
         (LAMBDA, False, {"isolation": "none"}, ""),
-        (LAMBDA, False, {"isolation": "process"}, "can't write to /tmp"),
-        (PLAIN, False, {"isolation": "process"}, ""),
+        (LAMBDA, False, {"isolation": "process"}, ""),
+        (LAMBDA, False, {"isolation": "process", "preload": True}, "can't write to /tmp"),
+        (PLAIN, False, {"isolation": "process", "preload": True}, ""),
         (LAMBDA, False, {"mounts": [VOLUME]}, "share /tmp"),
         (LAMBDA, True, {"isolation": "process", "writable": ["/tmp"]}, "share /tmp"),
         (LAMBDA, True, {"internet": False}, "because of `--no-internet`"),
