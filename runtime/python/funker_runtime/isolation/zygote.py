@@ -45,7 +45,7 @@ from funker_runtime.settings import SettingError, command
 if TYPE_CHECKING:
     from funker_runtime.invocation.handler import Handler
     from funker_runtime.sandbox.call_setup import CallSetup
-    from funker_runtime.settings import Settings, command
+    from funker_runtime.settings import Settings
 
 #: The zygote exits if more supervisors than this die within `DEATH_WINDOW_S`, since no call can
 #: run on this machine then.
