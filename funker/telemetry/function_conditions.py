@@ -230,6 +230,9 @@ def _check_start(state: FunctionStatus, place_without_image: str) -> Iterator[Co
         yield Condition("bad", "start", f"Can't start: {one_line(reason)}{detail}")
     elif _is_start_overdue(state):
         yield Condition("bad", "start", "No replica is ready, so calls get no response")
+    elif state.adopted and state.cannot_wake:  # it runs, but its version may never have served
+        reason = one_line(state.cannot_wake)
+        yield Condition("note", "warning", reason[:1].upper() + reason[1:])
 
 
 def _is_start_overdue(state: FunctionStatus) -> bool:

@@ -38,7 +38,12 @@ def diagnosis(status: FunctionStatus, **context) -> tuple[str, str]:
         ({"running": 0, "problem": "no node"}, "Can't start: no node", "bad"),
         ({"problem": "grace"}, "", ""),
         (ASLEEP | {"cannot_wake": "no node"}, "Can't wake: no node", "bad"),
-        ({"cannot_wake": "its new version hasn't served"}, "", ""),
+        ({"cannot_wake": "no node"}, "", ""),
+        (
+            {"adopted": {"kind": "web"}, "cannot_wake": "its new version hasn't served"},
+            "Its new version hasn't served",
+            "note",
+        ),
         (
             {"running": 0, "problem": "replicas end", "cannot_wake": "a:1 has served"},
             "Can't start: replicas end; a:1 has served",
