@@ -94,7 +94,10 @@ class Swarm(FakeSwarm):
             return ValueError("update out of sequence")
         if image_of(body["TaskTemplate"]) == self.refused_version:
             return ValueError("secret not found")
-        self.write(body)
+        if filters.get("rollback") == ["previous"]:
+            self.roll_back()
+        else:
+            self.write(body)
         return {}
 
     def _tasks(self, _service):

@@ -12,6 +12,7 @@ from funker.backends.swarm.services.adoption_records import load_ownerships
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.store import SwarmStore
 from funker.migrations.swarm.adopted import record_unknown_counts, restore_lowered_counts
+from funker.spec.adoption.service import STACK_IMAGE
 from tests.simulation.owner_world import (
     CRASHES,
     CRASHES_LATER,
@@ -23,7 +24,7 @@ from tests.simulation.owner_world import (
 )
 
 SLEEPS = {**LABELS, "funker.scale.min": "0"}
-#: The count that the load needs. It differs from all that the owner writes.
+#: The count that the load needs.
 NEEDED = 6
 #: Long enough for an update of all tasks, and for the delay of a scale-down.
 SETTLE_S = 100
@@ -36,6 +37,7 @@ COMMANDS = {
     "crashing service update": lambda swarm: swarm.update(version=CRASHES),
     "rollback": lambda swarm: swarm.roll_back(),
     "scale": lambda swarm: swarm.update(replicas=1),
+    "scale to the needed count": lambda swarm: swarm.update(replicas=NEEDED),
     "scale to 0": lambda swarm: swarm.update(replicas=0),
     "removing the label": lambda swarm: swarm.update(labels={}),
 }
@@ -86,7 +88,7 @@ def test_each_command_of_the_owner_works_as_without_funker(create, command, stat
         world.run(30).start_reconciler()
     check_like_plain(world)
     world.command(COMMANDS["removing the label"]).run(10)
-    # Swarm shows no difference between a sleeping service and one that is then scaled to 0.
+    # With `funker.scale.min=0`, a count of 0 for a sleeping service means sleep.
     is_invisible = (command, state) == ("scale to 0", "asleep")
     assert world.swarm.replicas == (2 if is_invisible else world.plain.replicas)
 
@@ -153,18 +155,79 @@ def test_a_version_that_fails_after_funker_has_restored_the_count_is_rolled_back
     assert world.swarm.version == "v2"
 
 
-@pytest.mark.parametrize("wait_s", [10, 60])
+@pytest.mark.parametrize("wait_s", [0, 10, 60])
 @pytest.mark.parametrize("by", ["docker", "funker"])
-def test_no_rollback_returns_to_a_version_that_has_failed_in_its_sleep(create, by, wait_s):
-    world = create("asleep").command(COMMANDS["crashing service update"])
+@pytest.mark.parametrize(
+    ("state", "command"),
+    [
+        ("asleep", COMMANDS["crashing service update"]),
+        ("loaded", lambda swarm: swarm.write(spec_of(CRASHES_LATER, 1))),
+        ("loaded", lambda swarm: swarm.write(spec_of(CRASHES_LATER, 3))),
+    ],
+)
+def test_no_rollback_returns_to_a_version_that_has_failed(create, state, command, by, wait_s):
+    world = create(state).command(command)
     while world.run(STEP_S).swarm.version != "v2":
         pass
+    assert world.swarm.service["UpdateStatus"]["State"] == "rollback_started"
     swarm = world.run(wait_s).swarm
     if by == "docker":
         swarm.roll_back()
     else:
         owners.roll_back(swarm.engine, copy.deepcopy(swarm.service))
+    assert swarm.version == "v2"
     check_like_plain(world)
+
+
+def deploy_image(swarm):
+    swarm.write(spec_of("v3", swarm.replicas, {**swarm.spec["Labels"], STACK_IMAGE: "v3"}))
+
+
+@pytest.mark.parametrize(
+    ("write", "minimum"),
+    [
+        (lambda swarm: swarm.update(), NEEDED),
+        (deploy_image, NEEDED),
+        (lambda swarm: swarm.update(version="v3"), 2),
+        (lambda swarm: swarm.update(labels={**LABELS, "team": "shop"}), 2),
+        (lambda swarm: Services(swarm.engine).roll_back_in_place(swarm.service), 2),
+        (lambda swarm: Services(swarm.engine).replace_spec(swarm.service, swarm.spec), 2),
+    ],
+)
+def test_a_repeated_count_is_the_owner_s_only_if_the_write_may_be_about_it(create, write, minimum):
+    world = create("loaded")
+    write(world.swarm)
+    world.run(SETTLE_S).load = 0
+    assert world.run(SETTLE_S).swarm.replicas == minimum
+
+
+def test_a_rollback_undoes_a_repeated_count(create):
+    world = create("loaded").command(COMMANDS["scale to the needed count"]).run(10)
+    check_like_plain(world.command(COMMANDS["rollback"]))
+
+
+@pytest.mark.parametrize("load", [0, 1])
+def test_an_update_that_changes_nothing_takes_no_replica_from_the_owner_s_count(create, load):
+    world = create("asleep")
+    world.load = load
+    world.run(10).swarm.update()
+    world.run(10).swarm.update(labels={})
+    assert world.run(10).swarm.replicas == 2
+
+
+def test_a_count_of_0_stops_a_service_that_funker_has_at_0_each_time(create):
+    """Without `funker.scale.min=0`, that is a sleeping companion."""
+    world = create("loaded")
+    swarm = world.swarm
+    world.stop_reconciler()
+    Services(swarm.engine).set_replicas_if(swarm.service, 0, lambda _: True)
+    swarm.update(replicas=0)
+    owners.set_count(swarm.engine, copy.deepcopy(swarm.service), None)
+    swarm.update(replicas=0)
+    world.start_reconciler()
+    assert world.run(20).counts[-10:] == [0] * 10
+    swarm.update(replicas=1)
+    assert world.run(20).swarm.replicas == NEEDED
 
 
 def test_a_paused_update_stays_paused_and_can_be_rolled_back(create):

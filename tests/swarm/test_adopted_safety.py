@@ -632,6 +632,10 @@ def broken(**update_config):
     return {"command": ["false"], "deploy": {"update_config": update_config}}
 
 
+def update_state(web):
+    return web.swarm.api.inspect_service(web.name).get("UpdateStatus", {}).get("State")
+
+
 def command_of(web):
     return web.spec["TaskTemplate"]["ContainerSpec"]["Args"]
 
@@ -647,6 +651,44 @@ def test_a_broken_deploy_during_sleep_is_rolled_back_if_the_service_asks_for_tha
             web.wait_for_ls_message("A new version was rolled back")
             assert monitor_status(web) == 200
         assert web.request().status == 200
+
+
+@concurrent
+def test_a_broken_update_during_sleep_loses_no_request_and_ends_as_docker_s_rollback(swarm):
+    deploy = {"update_config": {"failure_action": "rollback"}}
+    with deployed_site(swarm, "mail", environment={"VERSION": "1"}, deploy=deploy) as web:
+        web.wait_until_asleep()
+        web.update("--env-add=VERSION=broken")
+        with web.load(0) as load:
+            (task,) = until(lambda: web.tasks, "a task of the new version")
+            assert "Its new version hasn't served" in swarm.funker.ok("ls", "-o", "wide").stdout
+            swarm.finish(task)
+            until(lambda: update_state(web) == "rollback_completed", "the end of the rollback")
+            restored = web.spec
+            swarm.docker("service", "rollback", "--detach", web.name)
+            assert web.spec == restored
+            load.wait_for(bool, "a response")
+        assert {response.app["version"] for response in load.responses} == {"1"}
+
+
+@concurrent
+def test_docker_s_scale_to_0_stops_a_sleeping_companion_unlike_an_update(swarm):
+    stack = unique("notes")
+    services = {
+        "web": site(f"{stack}_web", {"funker.needs": "db"}),
+        "db": app({"funker.enable": "true", "traefik.enable": "false"}),
+    }
+    with swarm.stack(stack, **services) as (web, db):
+        db.wait_until_asleep()
+        db.update("--label-add=team=notes")
+        assert web.request().status == 200
+        db.wait_until_asleep()
+        swarm.docker("service", "scale", "--detach", f"{db.name}=0")
+        with db.staying_asleep():
+            assert web.request(timeout=5).status != 200
+            web.wait_for_ls_message(f"Start it with `funker scale {db.name}=1`")
+        swarm.docker("service", "scale", "--detach", f"{db.name}=1")
+        web.wait_until_served()
 
 
 @concurrent

@@ -18,6 +18,7 @@ from funker.protocol.upstreams import (
     Verdict,
 )
 from funker.reconciler.autoscaling.recommender import Floor
+from funker.spec.adoption.service import STACK_IMAGE
 
 #: A Traefik that has been silent for this many seconds has missed a health check of the gateway.
 FAILOVER_AFTER_S = 4.0
@@ -32,8 +33,7 @@ _DEFAULT_SETUP = (
 
 def selectors_hash(selectors: Mapping[str, str]) -> str:
     """Return a hash of the labels by which a Traefik may select a service."""
-    # Each deploy of another image changes this one.
-    chosen = {name: text for name, text in selectors.items() if name != "com.docker.stack.image"}
+    chosen = {name: text for name, text in selectors.items() if name != STACK_IMAGE}
     return hashlib.sha256(json.dumps(chosen, sort_keys=True).encode()).hexdigest()[:16]
 
 

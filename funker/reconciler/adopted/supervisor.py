@@ -287,7 +287,7 @@ class Supervisor:
         for name in state.service.settings.companions:
             companion = self._states[name]
             if not (companion.is_woken_by_funker or companion.function.wanted):
-                return f"it needs {name}, which is stopped"
+                return f"it needs {name}, which is stopped. Start it with `funker scale {name}=1`"
             problem = companion.function.placement_problem or self._cannot_wake(companion)
             if problem and not companion.function.running:
                 return f"it needs {name}, and {problem}"

@@ -8,6 +8,9 @@ from typing import NamedTuple
 
 from funker.spec.attachments import bind_holds_data
 
+#: The label in which `docker stack deploy` names the image. `docker service update` keeps it.
+STACK_IMAGE = "com.docker.stack.image"
+
 
 class DataMount(NamedTuple):
     """A volume or a bind mount."""

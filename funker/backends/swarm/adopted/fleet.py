@@ -153,10 +153,10 @@ class AdoptedFleet:
         observed = self._observed[name]
         service = observed.service
         self._listed_count = None
-        unchanged = [(service["Spec"], service.get("UpdateStatus")), (observed.written, None)]
 
         def is_unchanged(latest: Service) -> bool:
-            return (latest["Spec"], latest.get("UpdateStatus")) in unchanged
+            is_own = latest["Spec"] == observed.written and not latest.get("UpdateStatus")
+            return is_own or latest["Version"] == service["Version"]
 
         with self._engine.errors():
             if desired_replicas(service["Spec"]) == 0:

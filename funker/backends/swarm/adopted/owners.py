@@ -11,7 +11,7 @@ from funker.backends.swarm.engine.objects import Service, ServiceSpec
 from funker.backends.swarm.engine.version_conflicts import retry_on_conflict
 from funker.backends.swarm.services.adoption_records import change_ownership
 from funker.backends.swarm.services.function_services import Services
-from funker.backends.swarm.services.ownership import Ownership
+from funker.backends.swarm.services.ownership import Ownership, mark_of
 from funker.backends.swarm.services.service_reader import desired_replicas
 
 log = logging.getLogger(__name__)
@@ -46,11 +46,8 @@ def roll_back(engine: Engine, service: Service, *, has_failed: bool = False) -> 
     def change(known: Ownership) -> Ownership:
         if known.previous is None:
             raise BackendError(f"{name} has no previous version", hint="Deploy the one you want.")
-        if known.pending:
-            return known
-        state = known.rolled_back(service, service["Spec"])
-        kept = {"previous": known.previous, "previous_replicas": known.previous_replicas}
-        return state.changed(**kept) if has_failed else state
+        undone = None if has_failed else service["Spec"]
+        return known if known.pending else known.rolled_back(service, undone)
 
     is_pending = change_ownership(engine, service, change).pending is not None
     retry_on_conflict(lambda: keep_up(engine, Services(engine).existing(name)))
@@ -59,8 +56,20 @@ def roll_back(engine: Engine, service: Service, *, has_failed: bool = False) -> 
 
 def keep_up(engine: Engine, service: Service) -> bool:
     """Store what the owner has written, and finish a rollback. Return whether there was one."""
-    pending = change_ownership(engine, service, lambda known: known).pending
-    if pending is not None:
-        Services(engine).replace_spec(service, cast("ServiceSpec", pending))
-        log.info("%s: rolled back to its previous version", service["Spec"]["Name"])
-    return pending is not None
+    ownership = change_ownership(engine, service, lambda known: known)
+    if (pending := ownership.pending) is None:
+        return False
+    name = service["Spec"]["Name"]
+    services = Services(engine)
+    services.replace_spec(service, cast("ServiceSpec", pending))
+    log.info("%s: rolled back to its previous version", name)
+
+    def forget_failed_version() -> None:
+        latest = services.existing(name)
+        if mark_of(latest["Spec"]) == mark_of(pending):
+            services.roll_back_in_place(latest)
+
+    # Swarm would report a completed update, and return to the failed version at the next rollback.
+    if ownership.previous is None:
+        retry_on_conflict(forget_failed_version)
+    return True

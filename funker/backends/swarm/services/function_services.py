@@ -272,8 +272,9 @@ class Services:
         return self._edit(service, apply)
 
     def replace_spec(self, service: Service, spec: ServiceSpec) -> None:
-        """Write an adopted service's spec. Fails if the service has changed meanwhile."""
-        announce_write(self._engine, service, spec)
+        """Write a whole spec. Fails if the service has changed meanwhile."""
+        if is_adoptable(service):
+            announce_write(self._engine, service, spec)
         self._write({**service, "Spec": spec})
 
     def set_label(self, service: Service, name: str, value: str | None) -> None:
@@ -427,16 +428,20 @@ class Services:
         if not dead_slots(latest["Spec"], self.tasks(service)):
             return False
         try:
-            if latest.get("PreviousSpec") != latest["Spec"]:
-                self._write(latest)
-                latest = self._engine.api.inspect_service(service["ID"])
-                if latest.get("PreviousSpec") != latest["Spec"]:
-                    return False  # another client has just changed the service
-            self._write(latest, rollback="previous")
+            return self.roll_back_in_place(latest)
         except docker.errors.APIError as exc:
             if is_version_conflict(exc):
                 return False
             raise
+
+    def roll_back_in_place(self, service: Service) -> bool:
+        """Make the spec its own previous spec, and roll back to it. Return whether that worked."""
+        if service.get("PreviousSpec") != service["Spec"]:
+            self.replace_spec(service, service["Spec"])
+            service = self._engine.api.inspect_service(service["ID"])
+            if service.get("PreviousSpec") != service["Spec"]:
+                return False  # another client has just changed the service
+        self._write(service, rollback="previous")
         return True
 
     def stop_surplus(self, service: Service) -> None:
@@ -454,7 +459,7 @@ class Services:
         if not surplus_replicas(latest["Spec"], self.tasks(service)):
             return
         try:
-            self._write(latest)
+            self.replace_spec(latest, latest["Spec"])
         except docker.errors.APIError as exc:
             if not is_version_conflict(exc):  # a concurrent write has the same effect
                 raise

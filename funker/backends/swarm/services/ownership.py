@@ -3,8 +3,9 @@
 Swarm keeps one spec and one previous spec, and each replica count that Funker writes replaces both.
 `Ownership` has what that would lose. Invariants:
 
-- Funker announces each of its writes in `planned` before it sends it. All others are the owner's.
-- A write that keeps the count says nothing about it: `docker service update` repeats any count.
+- Funker announces each spec in `planned` before it writes it. All other writes are the owner's.
+- `docker service update` repeats any count, so a write that keeps the count and changes something
+  else says nothing about it. `_repeated_count` has the exceptions.
 - `follow` depends only on the stored state and the service, so all processes get the same result.
 """
 
@@ -20,6 +21,7 @@ from funker.backends.swarm.engine.objects import Service, ServiceSpec
 from funker.backends.swarm.services.service_reader import desired_replicas, unix_time
 from funker.backends.swarm.services.service_spec import normalized_spec
 from funker.spec.adoption.labels import read_labels
+from funker.spec.adoption.service import STACK_IMAGE
 
 
 class Mark(NamedTuple):
@@ -104,14 +106,15 @@ def follow(known: Ownership | None, service: Service) -> Ownership:
     marks = current, before = mark_of(service["Spec"]), mark_of(previous) if previous else None
     index = service["Version"]["Index"]
     known = known or Ownership(replicas=current.replicas)
-    if marks == known.seen or index < known.index:
-        return known
     status = service.get("UpdateStatus") or {}
     is_rollback = _update_state(service).startswith("rollback")
-    by_owner = {
-        "written_at": unix_time(status.get("StartedAt") or service["UpdatedAt"]),
-        "is_rollback": is_rollback,
-    }
+    written_at = unix_time(status.get("StartedAt") or service["UpdatedAt"])
+    by_owner = {"written_at": written_at, "is_rollback": is_rollback}
+    # A write changes the marks, unless both are the same. Then it resets the status of the update.
+    is_reset = written_at != known.written_at if is_rollback else not status
+    is_rewritten = current == before and index > known.index and is_reset
+    if index < known.index or (marks == known.seen and not is_rewritten):
+        return known
     if known.seen is None:
         count = before.replicas if before and known.replicas is not None else None
         pinned_at = _pinned_at(service["Spec"])
@@ -159,6 +162,8 @@ def _after_owner_s_writes(
     later_count = (
         later.replicas if later and later.replicas != (earlier or last).replicas else count
     )
+    if previous and desired_replicas(previous) == current.replicas and not is_rollback:
+        later_count = _repeated_count(service["Spec"], previous, later_count)
     return known.changed(
         replicas=count if is_rollback else later_count,
         pinned_at=_pinned_at(service["Spec"]),
@@ -167,6 +172,22 @@ def _after_owner_s_writes(
         pending=None,
         was_updating=False,
     )
+
+
+def _repeated_count(spec: ServiceSpec, previous: ServiceSpec, known: int | None) -> int | None:
+    """Return the owner's count after a write that has kept the service's count.
+
+    A write that changes nothing is how `docker service scale` to that count appears, but also an
+    update to the same image. Swarm can't tell them apart, so the count may stop the service or
+    raise the known count, but never lower it. The same holds for a deploy of a stack's new image.
+    """
+    labels = spec.get("Labels") or {}
+    is_deploy = labels.get(STACK_IMAGE) != (previous.get("Labels") or {}).get(STACK_IMAGE)
+    if not (is_deploy or mark_of(spec) == mark_of(previous)):
+        return known
+    if replicas := desired_replicas(spec):
+        return max(replicas, known or 0)
+    return known if read_labels(labels).scale.get("min") == 0 else 0
 
 
 def _pinned_at(spec: ServiceSpec | dict[str, Any]) -> int | None:

@@ -117,7 +117,9 @@ def test_a_service_cannot_wake_while_it_or_its_companion_has_no_node(name):
 def test_a_service_cannot_wake_while_its_companion_is_stopped():
     swarm = asleep(web=NEEDS_DB, db=COMPANION)
     swarm.fields["db"]["pinned"] = True
-    assert cannot_wake(swarm.run(2)) == "it needs db, which is stopped"
+    assert cannot_wake(swarm.run(2)) == (
+        "it needs db, which is stopped. Start it with `funker scale db=1`"
+    )
 
 
 def test_a_failed_start_is_remembered_through_sleep_and_a_restart_until_a_task_is_ready():
