@@ -43,6 +43,8 @@ ALERTS_LABEL = "funker.alerts"
 BACKUP_STATE_LABEL = "funker.backup-state"
 #: Marks the config with the public key that backups are encrypted with.
 BACKUP_KEY_LABEL = "funker.backup-key"
+#: Marks the record of when `--new-jobs` last replaced the local job store.
+NEW_JOBS_LABEL = "funker.new-jobs"
 #: Marks the config that records an unfinished restore.
 RESTORE_LABEL = "funker.restore"
 #: Docker's limit for the name of a config or secret, in characters.

@@ -20,6 +20,7 @@ from funker.backends.labelled_store import (
     CONTENT_LABEL,
     DIGEST_LABEL,
     HOLD_LABEL,
+    NEW_JOBS_LABEL,
     NUMBER_LABEL,
     PENDING_LABEL,
     RESTORE_LABEL,
@@ -85,6 +86,12 @@ _BACKUP_KEY: Records[str] = Records(
     json_codec(lambda key: {"public_key": key}, lambda fields: str(fields["public_key"])),
 )
 ALERTS = Records(ALERTS_LABEL, "funker-alerts-", BYTES)
+#: A Unix time. A swarm has it in the record of the job store's volume.
+JOBS_GIVEN_UP: Records[float] = Records(
+    NEW_JOBS_LABEL,
+    "funker-new-jobs-",
+    json_codec(lambda at: {"given_up_at": at}, lambda fields: float(fields["given_up_at"])),
+)
 #: The keys that users have created, without their secrets.
 KEYS = Records(KEY_LABEL, "-funker-key", json_codec(Key.to_json, Key.from_json))
 #: An unreadable one counts as another archive's incomplete import.

@@ -48,8 +48,6 @@ class SavedVolume(BaseModel, frozen=True):
     size: int
     #: The host name of its node, on a swarm.
     node: str = ""
-    #: When its earlier data was last given up for an empty volume or another copy, in Unix time.
-    given_up_at: float = 0.0
 
 
 class Summary(BaseModel, frozen=True):
@@ -62,6 +60,9 @@ class Summary(BaseModel, frozen=True):
     volumes: list[SavedVolume] = []
     #: Why each volume that belongs to the backup is missing, by name. With any, it is incomplete.
     failed: dict[str, str] = {}
+    #: When a saved volume or job store last lost its data to an empty one or to another copy, in
+    #: Unix time, by name.
+    given_up_at: dict[str, float] = {}
 
 
 class ArchiveInfo(NamedTuple):

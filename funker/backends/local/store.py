@@ -12,6 +12,7 @@ configs/BASE.NUMBER      the content of a project's config, likewise
 notifications/alerts     the state of notifications
 scheduled-backups/state  the state of scheduled backups
 backup-key.json          the public key for backups
+new-jobs.json            when `--new-jobs` last replaced the job store
 restore.json             marks an unfinished restore
 """
 
@@ -31,6 +32,7 @@ from funker.backends.labelled_store import (
     CONTENT_LABEL,
     DIGEST_LABEL,
     HOLD_LABEL,
+    NEW_JOBS_LABEL,
     NUMBER_LABEL,
     OPERATION_LABEL,
     PENDING_LABEL,
@@ -57,6 +59,7 @@ _RECORD_FILES = {
     ALERTS_LABEL: "notifications/alerts",
     BACKUP_STATE_LABEL: "scheduled-backups/state",
     BACKUP_KEY_LABEL: "backup-key.json",
+    NEW_JOBS_LABEL: "new-jobs.json",
     RESTORE_LABEL: "restore.json",
 }
 

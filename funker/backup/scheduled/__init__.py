@@ -5,7 +5,8 @@ the login for a bucket, or passes it in a variable or on a command line.
 
 settings     validates the options of `funker up`, and reads the secret with the login
 state        decides when a backup is due, failed or overdue (pure)
-names        the names of archives, and which ones retention removes (pure)
+names        the names of archives (pure)
+retention    which archives are removed, and which are protected (pure)
 scheduler    the reconciler's loop: save the attempt, run a backup process, save the result
 task         the backup process's request and result (pure)
 operations   tests a destination, makes a backup there, and opens the newest one

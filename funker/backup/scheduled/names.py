@@ -1,4 +1,4 @@
-"""The names of scheduled archives, and which ones retention removes. Pure.
+"""The names of scheduled archives. Pure.
 
 A name like `funker-20260131T030000Z-1f3a9c0b.age` has the time of the backup, and a random ID of
 the controller that made it. Controllers that share a destination therefore keep each other's
@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import re
-from collections.abc import Container, Iterable
+from collections.abc import Iterable
 from datetime import UTC, datetime
 from typing import NamedTuple
 
@@ -37,16 +37,3 @@ def archives(file_names: Iterable[str]) -> list[ArchiveName]:
             created = datetime.strptime(match[1], _TIME_FORMAT).replace(tzinfo=UTC)
             found.append(ArchiveName(int(created.timestamp()), match[2]))
     return sorted(found)
-
-
-def expired(
-    existing: Iterable[ArchiveName], new: ArchiveName, keep: int, protected: Container[int] = ()
-) -> list[ArchiveName]:
-    """Return the archives to remove once `new` is complete, oldest first.
-
-    Archives with a later time than `new` stay and don't count, because either clock may be wrong.
-    Those with a `protected` time stay, too.
-    """
-    earlier = sorted(name for name in existing if name.owner == new.owner and name < new)
-    surplus = earlier[: max(0, len(earlier) - (keep - 1))]
-    return [name for name in surplus if name.created not in protected]

@@ -1,34 +1,32 @@
 """Tests a destination, makes a backup there, and lists those that it has.
 
-Archives are removed only after a new one is complete, and only those of the same controller. The
-last one that has a volume stays for as long as newer backups fail to save that volume. The
-last one with data that has been given up stays until the user deletes it.
+Archives are removed only after a new one is complete, as `retention` decides.
 """
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 import secrets
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import IO, Protocol
 
 from funker.backup.archive_format import ArchiveInfo, Summary
 from funker.backup.errors import BackupError, BadDestination
-from funker.backup.scheduled import names, settings
+from funker.backup.scheduled import names, retention, settings
 from funker.backup.scheduled.directory import Directory
 from funker.backup.scheduled.names import ArchiveName
 from funker.backup.scheduled.settings import BucketUrl, Login
 from funker.backup.scheduled.task import Backup, Request
 from funker.backup.streams import chunks_of
 from funker.backup.writer import write_error
+from funker.progress_log import report_warning
 
 #: How far the clock of the machine that made a backup may be ahead of this one's.
 _MAX_ARCHIVE_CLOCK_SKEW_S = 3600.0
-#: In `last_saved`, follows the name of a volume in the key of data that has been given up.
-_GIVEN_UP = ", given up after "
 
 
 class Destination(Protocol):
@@ -71,11 +69,7 @@ def check_access(destination: Destination) -> None:
     """List, write, read and remove a test file. Raises `BackupError`."""
     name = f"funker-test-{secrets.token_hex(4)}"
     destination.file_names()
-    with destination.writing(name) as file:
-        try:
-            file.write(name.encode())
-        except OSError as error:
-            raise write_error(error) from error
+    _write_own_name(destination, name)
     try:
         with destination.reading(name) as file:
             is_stored = file.read(len(name)) == name.encode()
@@ -83,6 +77,14 @@ def check_access(destination: Destination) -> None:
             raise BackupError(f"{destination} doesn't keep a test file", hint="Check the server.")
     finally:
         destination.remove(name)
+
+
+def _write_own_name(destination: Destination, name: str) -> None:
+    with destination.writing(name) as file:
+        try:
+            file.write(name.encode())
+        except OSError as error:
+            raise write_error(error) from error
 
 
 def back_up(
@@ -99,21 +101,15 @@ def back_up(
     if completed:
         name = completed[-1]
         size, sha256 = _measure(destination, name)
-        summary, last_saved = Summary(contents={}), request.last_saved  # its content is unknown
+        summary, protected = Summary(contents={}), request.protected  # its content is unknown
     else:
         name = ArchiveName(request.started_at, request.owner)
         with destination.writing(str(name)) as file:
             info = write(file)
         size, sha256, summary = info.size, info.sha256, info.summary
-        last_saved = _last_saved(request.last_saved, summary, name, existing)
-    removed = []
-    retention_error = ""
-    for old in map(str, names.expired(existing, name, keep, last_saved.values())):
-        try:
-            destination.remove(old)
-            removed.append(old)
-        except BackupError as error:  # one locked archive must not keep all later ones
-            retention_error = error.message
+        protected = request.protected.after(summary, name, existing)
+    surplus = retention.expired(existing, name, keep, protected.times)
+    removed, retention_error = _remove_unleased(destination, surplus, now=request.started_at)
     return Backup(
         created=name.created,
         location=f"{destination}/{name}",
@@ -121,26 +117,49 @@ def back_up(
         sha256=sha256,
         omitted=summary.omitted,
         failed=summary.failed,
-        last_saved=last_saved,
+        protected=protected,
         removed=removed,
         retention_error=retention_error,
     )
 
 
-def _last_saved(
-    before: Mapping[str, int], summary: Summary, new: ArchiveName, existing: Sequence[ArchiveName]
-) -> dict[str, int]:
-    """Return the times of the archives to keep, by the data that only they have."""
-    times = [old.created for old in existing if old.owner == new.owner]
-    # A volume without an entry may be in the previous archive, as after an upgrade.
-    previous = max(times, default=0)
-    kept = {data: at for data, at in before.items() if _GIVEN_UP in data and at in times}
-    kept |= {name: before.get(name, previous) for name in summary.failed}
-    for volume in summary.volumes:
-        if (at := before.get(volume.name, new.created)) < min(volume.given_up_at, new.created):
-            kept[f"{volume.name}{_GIVEN_UP}{at}"] = at
-        kept[volume.name] = new.created
-    return kept
+def _remove_unleased(
+    destination: Destination, archives: Sequence[ArchiveName], *, now: int
+) -> tuple[list[str], str]:
+    """Remove archives and expired leases. Return the removed archives, and why others stay."""
+    try:  # again, because a restore may have begun during the backup
+        leases = [*retention.leases(destination.file_names())]
+    except BackupError as error:
+        return [], error.message
+    leased = {lease.archive for lease in leases if lease.expires > now}
+    unleased = [name for name in map(str, archives) if name not in leased]
+    removed, problem = [], ""
+    for name in (*unleased, *(str(lease) for lease in leases if lease.expires <= now)):
+        try:
+            destination.remove(name)
+            removed.append(name)
+        except BackupError as error:  # one locked archive must not keep all later ones
+            problem = error.message
+    return [name for name in removed if name in unleased], problem
+
+
+@contextlib.contextmanager
+def leased(destination: Destination, name: str) -> Iterator[None]:
+    """Keep retention from removing an archive during the block, if it is a scheduled one."""
+    lease = retention.Lease(name, int(time.time()) + retention.LEASE_S, secrets.token_hex(4))
+
+    def release() -> None:
+        with contextlib.suppress(BackupError):  # it expires
+            destination.remove(str(lease))
+
+    with contextlib.ExitStack() as stack:
+        try:
+            if names.archives([name]):
+                _write_own_name(destination, str(lease))
+                stack.callback(release)
+        except BackupError as error:  # read access must be enough after a disaster
+            report_warning(f"a running controller may remove {name} meanwhile: {error.message}")
+        yield
 
 
 def _measure(destination: Destination, name: ArchiveName) -> tuple[int, str]:

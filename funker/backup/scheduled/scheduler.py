@@ -95,7 +95,7 @@ class Scheduler:
             owner=state.owner,
             due_at=int(states.due_at(state, self._schedule)),
             started_at=int(state.attempted_at),
-            last_saved=state.last_saved,
+            protected=state.protected,
         )
         try:
             self._save(state)

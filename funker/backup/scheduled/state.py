@@ -16,6 +16,7 @@ from typing import Literal
 from pydantic import BaseModel, Field
 
 from funker.backup.scheduled.names import OWNER_PATTERN
+from funker.backup.scheduled.retention import Protected
 from funker.backup.scheduled.task import Backup
 from funker.protocol.status import HealthReport
 from funker.spec.policies.schedule import Schedule
@@ -43,8 +44,7 @@ class State(BaseModel, frozen=True):
     succeeded_at: int | None = None
     #: What that archive leaves out.
     omitted: list[str] = []
-    #: See `Request.last_saved`.
-    last_saved: dict[str, int] = {}
+    protected: Protected = Protected()
     #: The number of attempts since then, including a running one.
     attempts: int = 0
     #: When the last attempt failed, or else when it started.
@@ -62,7 +62,8 @@ def adjusted(state: State, destination: str, login_name: str, now: float) -> Sta
     """Return the state for these settings, and for a clock that may have been set back."""
     latest = max(state.enabled_at, state.succeeded_at or 0, state.attempted_at)
     if destination != state.destination or latest > now + _MAX_CLOCK_SKEW_S:
-        return initial(state.owner, destination, login_name, now)
+        restarted = initial(state.owner, destination, login_name, now)
+        return restarted.model_copy(update={"protected": state.protected})
     if login_name != state.login_name:  # a new login ends the backoff
         return state.model_copy(update={"login_name": login_name, "attempts": 0})
     return state
@@ -94,7 +95,7 @@ def on_succeeded(state: State, backup: Backup, now: float) -> State:
     problems = [f"the last backup lacks {name}: {why}" for name, why in backup.failed.items()]
     if backup.retention_error:
         problems.append(f"old backups aren't removed: {backup.retention_error}")
-    changes = {"omitted": backup.omitted, "last_saved": backup.last_saved, "attempts": 0}
+    changes = {"omitted": backup.omitted, "protected": backup.protected, "attempts": 0}
     succeeded = _with_problem(state, "; ".join(problems), now)
     return succeeded.model_copy(update=changes | {"succeeded_at": backup.created})
 

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from pydantic import BaseModel, ValidationError
 
 from funker.backup.errors import BackupError
+from funker.backup.scheduled.retention import Protected
 
 #: The backup process's module. Without an argument, it only tests the destination.
 BACKUP_MODULE = "funker.backends.backup_worker"
@@ -22,8 +23,7 @@ class Request(BaseModel, frozen=True):
     due_at: int
     #: The Unix time for the name of a new archive.
     started_at: int
-    #: The time of the newest archive that has each volume, by the volume's name.
-    last_saved: dict[str, int] = {}
+    protected: Protected = Protected()
 
 
 class Backup(BaseModel, frozen=True):
@@ -37,8 +37,8 @@ class Backup(BaseModel, frozen=True):
     omitted: list[str] = []
     #: Why each volume that couldn't be saved is missing, by name.
     failed: dict[str, str] = {}
-    #: The request's `last_saved`, after this backup.
-    last_saved: dict[str, int] = {}
+    #: The request's `protected`, after this backup.
+    protected: Protected = Protected()
     #: The names of the archives that retention has removed.
     removed: list[str] = []
     #: Why retention has failed. Empty if it hasn't.

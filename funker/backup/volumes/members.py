@@ -6,7 +6,7 @@ import contextlib
 import itertools
 import tarfile
 import time
-from collections.abc import Collection, Generator, Iterator, Sequence
+from collections.abc import Callable, Collection, Generator, Iterator, Sequence
 from typing import IO
 
 from funker.backup.archive_format import SavedVolume, Summary
@@ -24,6 +24,8 @@ DIRECTORY = "data"
 COMPONENTS = "volumes"
 #: The user and group that own a component's files, as in the stack files. The default is root.
 OWNERS = {"jobs": 10001}
+#: The name of the local backend's job store in a summary.
+LOCAL_JOB_STORE = "jobs.db"
 
 
 class VolumeWriter:
@@ -33,22 +35,13 @@ class VolumeWriter:
         self._archive = archive
         self._saved: list[SavedVolume] = []
         self._failed: dict[str, str] = {}
+        self._given_up_at: dict[str, float] = {}
 
-    def add(
-        self, name: str, stream: Generator[bytes], *, node: str = "", given_up_at: float = 0.0
-    ) -> None:
+    def add(self, name: str, stream: Generator[bytes], *, node: str = "") -> None:
         """`stream` raises `FunkerError` if the volume can't be saved."""
-        report_progress(f"saving {name}")
         member = f"{DIRECTORY}/{len(self._saved) + len(self._failed)}"
-        try:
-            with contextlib.closing(stream):
-                size = self._archive.add_parts(member, file_of(stream))
-        except FunkerError as error:
-            self.fail(name, error.message)
-        else:
-            self._saved.append(
-                SavedVolume(name=name, member=member, size=size, node=node, given_up_at=given_up_at)
-            )
+        with contextlib.closing(stream):
+            self._save(name, member, node, lambda: self._archive.add_parts(member, file_of(stream)))
 
     def add_files(
         self,
@@ -57,28 +50,33 @@ class VolumeWriter:
         files: Generator[tuple[tarfile.TarInfo, IO[bytes]]],
         *,
         node: str,
-        given_up_at: float = 0.0,
     ) -> None:
         """Like `add`, for the volume of a component."""
-        report_progress(f"saving {name}")
-        member, size = f"{COMPONENTS}/{component}", 0
+        member = f"{COMPONENTS}/{component}"
+
+        def write() -> int:
+            size = 0
+            for header, content in files:
+                size += header.size
+                self._archive.expect(header.size)
+                padded = file_of(self._padded(name, content))
+                self._archive.add(f"{member}/{header.name}", header, padded)
+                if name in self._failed:
+                    break
+            return size
+
         with contextlib.closing(files):
-            try:
-                for header, content in files:
-                    size += header.size
-                    self._archive.expect(header.size)
-                    padded = file_of(self._padded(name, content))
-                    self._archive.add(f"{member}/{header.name}", header, padded)
-                    if name in self._failed:
-                        return
-            except FunkerError as error:
-                self.fail(name, error.message)
-            else:
-                self._saved.append(
-                    SavedVolume(
-                        name=name, member=member, size=size, node=node, given_up_at=given_up_at
-                    )
-                )
+            self._save(name, member, node, write)
+
+    def _save(self, name: str, member: str, node: str, write: Callable[[], int]) -> None:
+        """Record the volume as saved or as failed. `write` returns its size."""
+        report_progress(f"saving {name}")
+        try:
+            size = write()
+        except FunkerError as error:
+            self.fail(name, error.message)
+        if name not in self._failed:
+            self._saved.append(SavedVolume(name=name, member=member, size=size, node=node))
 
     def _padded(self, name: str, content: IO[bytes]) -> Iterator[bytes]:
         """Continue a file that breaks off with zeros, because its size is in the archive."""
@@ -91,18 +89,33 @@ class VolumeWriter:
     def fail(self, name: str, reason: str) -> None:
         self._failed[name] = reason
 
+    def mark_given_up(self, name: str, at: float) -> None:
+        """Record when earlier data was given up, so that retention keeps its last archive."""
+        self._given_up_at[name] = at
+
     def has(self, name: str) -> bool:
         return any(volume.name == name for volume in self._saved)
 
     def summary(self, contents: dict[str, int], omitted: list[str]) -> Summary:
         count = sum(not component_in(volume.member) for volume in self._saved)
         contents = contents | ({"volumes": count} if count else {})
-        return Summary(contents=contents, omitted=omitted, volumes=self._saved, failed=self._failed)
+        return Summary(
+            contents=contents,
+            omitted=omitted,
+            volumes=self._saved,
+            failed=self._failed,
+            given_up_at={n: at for n, at in self._given_up_at.items() if n not in self._failed},
+        )
 
 
 def component_in(member: str) -> str:
     """Return the component to whose volume a member belongs. Empty for any other member."""
     return member.split("/")[1] if member.startswith(f"{COMPONENTS}/") else ""
+
+
+def job_store_name(summary: Summary) -> str:
+    names = (volume.name for volume in summary.volumes if component_in(volume.member) == "jobs")
+    return next(names, LOCAL_JOB_STORE)
 
 
 def is_volume(member: Member) -> bool:

@@ -7,10 +7,9 @@ import functools
 import os
 import sys
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import AbstractContextManager
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -212,7 +211,7 @@ def restore(
         raise UsageError("--node needs --volume or --jobs", hint="A whole restore uses this node.")
     # An override also takes precedence over FUNKER_PAUSED in the user's shell.
     overrides = {name: value for name, value in given.items() if value} | {"FUNKER_PAUSED": "1"}
-    with _opened(archive, key) as (location, opened):
+    with _opened(archive, key, is_restore=True) as (location, opened):
         info = opened.info
         _require_backend(info.manifest.backend, session.backend_name())
         backend = session.backend()
@@ -256,13 +255,15 @@ def _restore_data(
     def is_usable(summary: Summary) -> bool:
         return summary.failed.keys().isdisjoint(volumes) and not lacks_jobs(summary)
 
-    with _opened(source, key, is_usable) as (_, opened):
+    with _opened(source, key, is_usable, is_restore=True) as (_, opened):
         _require_backend(opened.info.manifest.backend, session.backend_name())
-        for volume in members.named(opened, volumes):
-            if volume.given_up_at:
-                at = datetime.fromtimestamp(volume.given_up_at, UTC)
+        restored = [volume.name for volume in members.named(opened, volumes)]
+        restored += [members.job_store_name(opened.info.summary)] if jobs else []
+        for name in restored:
+            if given_up_at := opened.info.summary.given_up_at.get(name):
+                at = datetime.fromtimestamp(given_up_at, UTC)
                 output.warn(
-                    f"the data that {volume.name} had until {at:%Y-%m-%d %H:%M} UTC was given up. "
+                    f"the data that {name} had until {at:%Y-%m-%d %H:%M} UTC was given up. "
                     "To restore that, name an archive from before then"
                 )
         if lacks_jobs(opened.info.summary):
@@ -312,32 +313,39 @@ def _write(
 
 @contextlib.contextmanager
 def _opened(
-    source: str, key: Path, is_usable: Callable[[Summary], bool] = lambda _: True
+    source: str,
+    key: Path,
+    is_usable: Callable[[Summary], bool] = lambda _: True,
+    *,
+    is_restore: bool = False,
 ) -> Iterator[tuple[str, Archive]]:
     """Yield the location of an archive, and the checked archive. Raises `BackupError`.
 
-    Of scheduled backups, it is the newest one that is usable, or else the oldest.
+    Of scheduled backups, it is the newest one that is usable, or else the oldest. A restore
+    leases it.
     """
     from funker.backup.archive_file import open_file
     from funker.backup.encryption import read_key_file
     from funker.backup.reader import Archive
-    from funker.backup.scheduled.operations import stored
+    from funker.backup.scheduled.directory import Directory
+    from funker.backup.scheduled.operations import Destination, leased, stored
     from funker.backup.scheduled.settings import is_url
 
     identities = read_key_file(key)
-    files: dict[str, Callable[[], AbstractContextManager[IO[bytes]]]] = {
-        source: functools.partial(open_file, Path(source))
-    }
     # `Path.is_dir` would raise for a name that is too long.
-    if is_url(source) or os.path.isdir(source):  # noqa: PTH112
-        place, names = stored(source, os.environ)
-        files = {f"{place}/{name}": functools.partial(place.reading, name) for name in names}
-    for location, open_archive in files.items():
-        with open_archive() as file:
+    is_file = not (is_url(source) or os.path.isdir(source))  # noqa: PTH112
+    place: Destination = Directory(Path(source).parent)
+    place, names = (place, [Path(source).name]) if is_file else stored(source, os.environ)
+    for name in names:
+        location = source if is_file else f"{place}/{name}"
+        with (
+            leased(place, name) if is_restore else contextlib.nullcontext(),
+            open_file(Path(source)) if is_file else place.reading(name) as file,
+        ):
             with progress_bar() as on_progress:
                 report_progress(f"checking {location}")
                 archive = Archive(file, identities, on_progress=on_progress)
-            if is_usable(archive.info.summary) or location == [*files][-1]:
+            if is_usable(archive.info.summary) or name == names[-1]:
                 yield location, archive
                 return
         output.warn(f"{location} is skipped: it lacks {', '.join(archive.info.summary.failed)}")

@@ -19,7 +19,8 @@ from pathlib import Path
 import pytest
 
 from funker.backup.errors import BackupError
-from funker.backup.scheduled import names
+from funker.backup.scheduled import names, retention
+from funker.backup.scheduled.directory import Directory
 from funker.backup.scheduled.task import BACKUP_MODULE, Request
 from funker.notifications.alerts import FIRING_DELAY_S, RESOLVE_DELAY_S
 from tests.command_line import FUNKER, Funker
@@ -169,6 +170,57 @@ def test_a_restore_from_a_bucket_sends_no_backups_or_notifications_until_resumed
             assert [*other.state.notifications.glob("notify-*")]
             local(other).ok("up", "--backup", "off")
             assert not [*other.state.scheduled_backups.glob("login-*")]
+
+
+@pytest.mark.parametrize("place", ["bucket", "directory", "file"])
+def test_retention_spares_the_archive_that_a_restore_is_reading(
+    machine: Machine, key: Path, s3: S3Server, directory: Path, place: str
+) -> None:
+    funker = local(machine)
+    source = s3.url("leased") if place == "bucket" else str(directory)
+    destination = s3.bucket("leased") if place == "bucket" else Directory(directory)
+    options = ("--backup", source, "--backup-keep", "1")
+    funker.ok(*UP, *options, env=with_login() if place == "bucket" else {})
+    (archive,) = until(lambda: names.archives(destination.file_names()), "the first backup")
+    source += f"/{archive}" if place == "file" else ""
+    # On a terminal, the command waits for its confirmation, between its two passes.
+    keyboard, terminal = os.openpty()
+    with subprocess.Popen(
+        [FUNKER, "restore", source, "--key", key, "--jobs"],
+        env={**machine.environ, **with_login()},
+        stdin=terminal,
+        stderr=terminal,
+    ) as restore:
+        try:
+            until(lambda: any(retention.leases(destination.file_names())), "the lease")
+            funker.ok(*UP, *OFTEN)
+            wait_for_backups(machine, 2)
+            assert archive in names.archives(destination.file_names())
+            os.write(keyboard, b"y\n")
+            assert restore.wait(WAIT_TIMEOUT_S) == 0
+        finally:
+            restore.kill()
+            os.close(keyboard)
+            os.close(terminal)
+    assert not any(retention.leases(destination.file_names()))
+
+
+def test_the_last_archive_with_the_jobs_outlasts_new_jobs(
+    machine: Machine, directory: Path, key: Path
+) -> None:
+    funker = local(machine)
+    funker.ok(*UP, "--backup", directory, *OFTEN, "--backup-keep", "1")
+    job = funker.ok("call", "funker.jobs", "do=submit", "function=add", "delay=3600").json["id"]
+    wait_for_backups(machine, 2)
+    machine.down()
+    machine.state.jobs.write_bytes(b"")
+    funker.ok(*UP, "--new-jobs")
+    wait_for_backups(machine, 3)
+    restore = ("--key", key, "--jobs", "-y")
+    assert "jobs.db had until" in funker.ok("restore", directory, *restore).stderr
+    oldest = names.archives(path.name for path in directory.iterdir())[0]
+    funker.ok("restore", directory / str(oldest), *restore)
+    assert funker.ok("jobs", "ls", "-o", "name").stdout == f"{job}\n"
 
 
 def test_a_failed_backup_is_shown_everywhere_until_one_succeeds(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import hashlib
 import itertools
@@ -19,11 +20,13 @@ from funker.backup.errors import BackupError, BadDestination
 from funker.backup.scheduled import names, operations, settings
 from funker.backup.scheduled.directory import Directory
 from funker.backup.scheduled.names import ArchiveName
+from funker.backup.scheduled.retention import Lease
 from funker.backup.scheduled.scheduler import MAX_SLEEP_S, Scheduler
 from funker.backup.scheduled.settings import BucketUrl, Login
 from funker.backup.scheduled.state import MAX_RETRY_DELAY_S, OVERDUE_AFTER_S, RETRY_DELAY_S
 from funker.backup.scheduled.task import Backup, Request, parse_output
 from funker.backup.writer import write_archive
+from funker.progress_log import progress_handler
 from funker.protocol.status import RouterStatus
 from funker.spec import SpecError
 from funker.telemetry.controller_conditions import diagnose_controller
@@ -215,20 +218,73 @@ def test_the_last_archive_with_a_volume_stays_while_later_ones_lack_it(
     assert [report.kind for report in controller.scheduler.health_reports()] == ["last_backup"]
 
 
+@pytest.mark.parametrize("is_listed", [True, False], ids=["volume", "local job store"])
 @pytest.mark.parametrize("empty_days", [0, 3])
-def test_the_last_archive_with_data_that_was_given_up_stays(controller, empty_days):
-    def run(days, *, failed=None, given_up_at=0):
-        volume = SavedVolume(name="data", member="data/0", size=1, given_up_at=given_up_at)
-        summary = Summary(contents={}, volumes=[] if failed else [volume], failed=failed or {})
+@pytest.mark.parametrize("event", ["", "clock", "destination"])
+def test_the_last_archive_with_data_that_was_given_up_stays(
+    controller, empty_days, is_listed, event
+):
+    def run(days, *, failed=None, given_up_at=None):
+        volumes = [SavedVolume(name="data", member="data/0", size=1)] * (is_listed and not failed)
+        summary = Summary(
+            contents={}, volumes=volumes, failed=failed or {}, given_up_at=given_up_at or {}
+        )
         write = Controller._write
         controller._write = lambda output: write(controller, output)._replace(summary=summary)
         controller.run(days * DAY)
 
     run(1)
     run(empty_days, failed={"data": "it is empty"})
-    run(6, given_up_at=NOON + DAY)
+    run(2, given_up_at={"data": NOON + DAY})
+    if event == "clock":
+        controller.now -= 12 * HOUR
+    elif event == "destination":  # another path to the same directory
+        (link := controller.directory / "link").symlink_to(controller.directory)
+        controller.directory = link
+        controller.restart()
+    run(6, given_up_at={"data": NOON + DAY})
     kept, *newest = controller.archive_hours()
     assert (kept, len(newest), min(newest) > 48) == (15, 3, True)
+
+
+def test_an_archive_stays_while_a_restore_reads_it(controller):
+    controller.now = time.time()
+    controller.run(1)
+    (first,) = controller.directory.iterdir()
+    destination, write = Directory(controller.directory), controller._write
+    with contextlib.ExitStack() as restore:
+
+        def write_while_a_restore_begins(output):
+            restore.enter_context(operations.leased(destination, first.name))
+            return write(output)
+
+        for number, action in enumerate([write_while_a_restore_begins, write], 1):
+            at = int(controller.now) + number
+            request = Request(owner=names.archives([first.name])[0].owner, due_at=at, started_at=at)
+            last = operations.back_up(destination, request, action, keep=1)
+            assert first.exists()
+    assert {*controller.directory.iterdir()} == {first, Path(last.location)}
+    controller.run(4 * DAY)
+    assert not first.exists()
+
+
+def test_the_lease_of_a_killed_restore_expires(controller):
+    controller.run(1)
+    (first,) = controller.directory.iterdir()
+    (controller.directory / str(Lease(first.name, NOON + 4 * DAY, "1f"))).touch()
+    controller.run(4 * DAY)
+    assert (controller.archive_hours(), controller.problems()) == ([0, 39, 63, 87], [])
+    controller.run(DAY)
+    assert len([*controller.directory.iterdir()]) == len(controller.archive_hours()) == 3
+
+
+def test_a_restore_without_write_access_goes_on_and_says_that_it_has_no_lease(tmp_path):
+    warnings, name = [], str(ArchiveName(NOON, "aaaaaaaa"))
+    with progress_handler(lambda _: None, warn=warnings.append):
+        for each in (name, "manual.age"):
+            with operations.leased(Directory(tmp_path / "unwritable"), each):
+                pass
+    assert [f"may remove {name}" in warning for warning in warnings] == [True]
 
 
 def test_retention_removes_only_the_own_archives_and_unfinished_files(tmp_path: Path) -> None:

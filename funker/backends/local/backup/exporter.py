@@ -18,11 +18,11 @@ from funker.backends.local.builder.snapshot import referenced_snapshots
 from funker.backends.local.control_plane import saved_settings
 from funker.backends.local.state import StateDirectory
 from funker.backends.local.store import FileStore
-from funker.backends.store_backend import RESTORE_MARKER, stored_keys
+from funker.backends.store_backend import JOBS_GIVEN_UP, RESTORE_MARKER, stored_keys
 from funker.backup.archive_format import Summary
 from funker.backup.job_snapshot import count_jobs, has_store, job_snapshot
 from funker.backup.restore_state import require_complete
-from funker.backup.volumes.members import VolumeWriter
+from funker.backup.volumes.members import LOCAL_JOB_STORE, VolumeWriter
 from funker.backup.writer import ArchiveWriter
 from funker.progress_log import report_progress
 
@@ -55,7 +55,9 @@ def export(state: StateDirectory, archive: ArchiveWriter) -> Summary:
         try:
             contents["jobs"] = _add_jobs(state, archive)
         except sqlite3.Error as error:
-            saved.fail(state.jobs.name, str(error))
+            saved.fail(LOCAL_JOB_STORE, str(error))
+        if given_up_at := JOBS_GIVEN_UP.get(FileStore(state)):
+            saved.mark_given_up(LOCAL_JOB_STORE, given_up_at)
         report_progress("saving the functions' files")
         for path in code:
             header = _header(state, path, path.lstat())

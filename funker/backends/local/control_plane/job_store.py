@@ -11,6 +11,7 @@ import json
 import os
 import subprocess
 import sys
+import time
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
@@ -20,6 +21,8 @@ from funker.backends.job_stores import DEFAULT, Action, StoreHistory, StoreRepor
 from funker.backends.local.control_plane import lifecycle, saved_settings
 from funker.backends.local.control_plane.saved_settings import UpOptions
 from funker.backends.local.state import NotUnderstood, StateDirectory
+from funker.backends.local.store import FileStore
+from funker.backends.store_backend import JOBS_GIVEN_UP
 from funker.backup.job_snapshot import has_store
 from funker.progress_log import report_progress, report_warning
 from funker.spec.parse.store_file import (
@@ -111,6 +114,8 @@ class LocalJobStores:
         elif new_jobs or self.has_new_store():
             self._state.create()
             with lifecycle.stopped(self._state), self._state.translate_errors():
+                if new_jobs and store == DEFAULT and not has_store(self._state.jobs):
+                    JOBS_GIVEN_UP.put(FileStore(self._state), time.time())
                 self._state.store_marker.unlink(missing_ok=True)
         changes += lifecycle.up(self._state, environ=self._environ, options=self._new)
         if store is not None and not move_jobs:

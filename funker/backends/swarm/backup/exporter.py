@@ -260,7 +260,8 @@ def _add_volumes(
         # A home may have changed, or its node failed, while the volumes before it were saved.
         homes = volume_store.load(engine)
         node = selection.node_of(data, homes, engine.api.tasks())
-        given_up_at = record.given_up_at if (record := homes.record(data.source)) else 0.0
+        if given_up_at := record.given_up_at if (record := homes.record(data.source)) else 0.0:
+            writer.mark_given_up(data.source, given_up_at)
         if any(data.source in move.sources for move in homes.moves):
             writer.fail(data.source, "it is being moved or restored")
         elif isinstance(node, str):
@@ -269,12 +270,9 @@ def _add_volumes(
             writer.fail(data.source, "it has been empty since its data was given up")
         elif component := components.component_of(data.users[0]):
             files = counted(copier.files(component, data.mount, node))
-            writer.add_files(
-                data.source, component, files, node=hostname(node), given_up_at=given_up_at
-            )
+            writer.add_files(data.source, component, files, node=hostname(node))
         else:
-            stream = copier.snapshot(data.mount, node)
-            writer.add(data.source, stream, node=hostname(node), given_up_at=given_up_at)
+            writer.add(data.source, copier.snapshot(data.mount, node), node=hostname(node))
     return writer
 
 

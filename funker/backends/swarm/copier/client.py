@@ -186,7 +186,7 @@ class Copier:
         Services(self._engine).remove(reader.service, wait=False, quietly=True)
 
     def _fetch(self, mount: MountSpec, node: Node, action: str, argument: str) -> Generator[bytes]:
-        public_key, secret_key = (key.decode() for key in zmq.curve_keypair())
+        public_key, secret_key = _key_pair()
         with self._engine.errors():
             container = self._container([mount], public_key, action, self._relay.address, argument)
             self._start("pack", node, container)
@@ -217,7 +217,7 @@ class Copier:
 
     def _receiver(self, node: Node, action: str, mounts: list[MountSpec]) -> tuple[_Started, str]:
         """Start a receiver, and return it with its public key."""
-        public_key, secret_key = (key.decode() for key in zmq.curve_keypair())
+        public_key, secret_key = _key_pair()
         return self._start(_RECEIVER, node, self._container(mounts, secret_key, action)), public_key
 
     def _start_idle(self, role: str, fields: ContainerSpec) -> _Started:
@@ -279,6 +279,12 @@ class Copier:
         if status["Running"] or status["ExitCode"] != 0:
             reason = errors.decode(errors="replace").strip().rpartition("\n")[2]
             raise VolumeUnavailable(reason or "the copy was interrupted, as by a second backup")
+
+
+def _key_pair() -> tuple[str, str]:
+    """Return a public key for a sender, and the secret key for its receiver."""
+    public_key, secret_key = zmq.curve_keypair()
+    return public_key.decode(), secret_key.decode()
 
 
 def _command(key: str, *arguments: str) -> list[str]:

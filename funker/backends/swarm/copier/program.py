@@ -4,6 +4,7 @@
     pack HOST          for a move: sends them to HOST, and prints their digest
     unpack             for a move: replaces their files with a sender's, and prints their digest
     save HOST SOURCE   for a backup: sends a snapshot, and pauses the writers of SOURCE for it
+    resume TIME ID...  for a backup: resumes containers at a Unix time, in case `save` is killed
     tar HOST COMPONENT for a backup: sends the files of a component of the controller
     install            for a restore: replaces their files with a sender's, keeping them in `/kept`
 
@@ -47,15 +48,6 @@ FRAME_HEADER_BYTES = 4
 JOBS_HEADER = "FUNKER.jobs"
 #: How long a backup waits for a sender that was running when it began to receive.
 _SENDER_TIMEOUT_S = 30
-#: Resumes the containers in its arguments.
-_WATCHDOG = f"""
-import contextlib, sys, time
-time.sleep({MAX_PAUSE_S})
-import docker
-for id in sys.argv[1:]:
-    with contextlib.suppress(docker.errors.APIError):
-        docker.from_env().api.unpause(id)
-"""
 _BLOCK_BYTES = 1024 * 1024
 _REPORT_INTERVAL_S = 0.5
 #: The time between the copy and the original's digest. A small volume is copied and hashed within
@@ -139,12 +131,20 @@ def _start_watchdog(api: docker.APIClient, writers: list[str]) -> str:
         "NetworkMode": "none",
         "AutoRemove": True,
     }
-    command = ["python3", "-c", _WATCHDOG, *writers]
+    this_program = sys.orig_argv[:3]  # python3 -c SOURCE
+    command = [*this_program, "resume", str(time.time() + MAX_PAUSE_S), *writers]
     created = api.create_container(
         own["Image"], entrypoint=command, user="0", host_config=host_config
     )
     api.start(created["Id"])
     return str(created["Id"])
+
+
+def _resume(at: float, *writers: str) -> None:
+    time.sleep(max(0.0, at - time.time()))
+    with contextlib.closing(docker.from_env().api) as api:
+        for writer in writers:
+            _unless_stopped(api.unpause, writer)
 
 
 def _is_volume(target: str) -> bool:
@@ -251,6 +251,8 @@ def main(action: str, *arguments: str) -> None:
         host, source = arguments
         (volume,) = _volumes()
         upload(host, lambda output: snapshot(str(volume), output, lambda: paused_writers(source)))
+    elif action == "resume":
+        _resume(float(arguments[0]), *arguments[1:])
     elif action == "tar":
         upload(arguments[0], lambda output: _write_tar(output, _volumes()[0], arguments[1]))
     elif action == "secrets":
