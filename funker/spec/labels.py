@@ -57,7 +57,8 @@ PRELOADS_LABEL = "funker.preloads"
 CREATED_LABEL = "funker.created"
 #: Set by `funker scale`, which pins the number of replicas and suspends autoscaling.
 PINNED_LABEL = "funker.scale.pinned"
-#: Set while a `stop-first` update waits for the old replicas to exit. Has the count to restore.
+#: Set while a service is stopped for an update, a move, a restore or a change of the MTU. Has the
+#: count to restore.
 STOPPED_LABEL = "funker.stopped-for-update"
 #: The port of a web server. In a stack file, the server's image must set the same port.
 PORT_LABEL = SETTINGS["port"].label

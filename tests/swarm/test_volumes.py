@@ -227,6 +227,14 @@ def test_home_gives_up_newer_data_only_by_force_and_no_later_write_goes_there(la
         assert lab.says(f"volume home {name} node3 --empty", "node2 is still in the swarm")
         assert lab.says(f"volume home {name} node3 --empty --force", "on node2 stays there")
         assert lab.request(name, 9)[0] == 503
+        for command in (
+            f"update {name} -e A=1",
+            f"keys rotate {name}",
+            " ".join(lab.words(name, name)),
+        ):
+            assert lab.says(command, "got an empty home"), command
+        assert lab.says(f"restart {name}", "no replicas to restart")
+        assert not [*lab.directory("node3", name).iterdir()]
         lab.funker.ok("exec", name, "--", "sh", "-c", "echo 7 > /data/numbers")
         lab.funker.ok("scale", f"{name}=1")
         assert until(lambda: lab.numbers(name, 2)) == ["7", "2"]

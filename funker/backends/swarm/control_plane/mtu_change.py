@@ -29,7 +29,7 @@ from funker.backends.swarm.engine.objects import (
     ServiceSpec,
     Task,
 )
-from funker.backends.swarm.services import components, node_labels
+from funker.backends.swarm.services import components, node_labels, suspensions
 from funker.backends.swarm.services.availability import MTU_CHANGE_LABEL
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import (
@@ -71,8 +71,6 @@ class ServiceRecord(TypedDict):
     id: str
     name: str
     networks: list[NetworkAttachment]
-    #: None for a global service.
-    replicas: int | None
     #: The constraints to add until the new tasks have their nodes.
     hold: list[str]
 
@@ -167,7 +165,6 @@ def finish(engine: Engine) -> list[str]:
 def record_of(service: Service, tasks: Sequence[Task], node_ids: Sequence[str]) -> ServiceRecord:
     """Pure. A service stays on its nodes if it has data there, or clients know its address."""
     spec = service["Spec"]
-    replicas = desired_replicas(spec)
     ports = (spec.get("EndpointSpec") or {}).get("Ports") or ()
     is_tied = (
         components.component_of(service) in node_affinity.COMPONENTS
@@ -176,12 +173,11 @@ def record_of(service: Service, tasks: Sequence[Task], node_ids: Sequence[str]) 
     )
     current = [task["NodeID"] for task in tasks if is_running(task)]
     affinity = [f"node.id!={id}" for id in node_ids if id not in current]
-    stays = is_tied and replicas is not None and current
+    stays = is_tied and desired_replicas(spec) is not None and current
     return ServiceRecord(
         id=service["ID"],
         name=spec["Name"],
         networks=spec["TaskTemplate"].get("Networks") or spec.get("Networks") or [],
-        replicas=replicas,
         hold=[text for text in affinity if stays and text not in constraints_of(spec)],
     )
 
@@ -189,8 +185,8 @@ def record_of(service: Service, tasks: Sequence[Task], node_ids: Sequence[str]) 
 def stopped(spec: ServiceSpec, network_ids: Collection[str]) -> ServiceSpec:
     """Return the spec without tasks and without these networks. Pure."""
     spec = _with_constraints(spec, add=[] if "Replicated" in spec["Mode"] else [_NOWHERE])
-    if "Replicated" in spec["Mode"]:
-        spec["Mode"] = {"Replicated": {"Replicas": 0}}
+    if desired_replicas(spec):  # one without replicas may be suspended for another reason
+        spec = suspensions.stopped_spec(spec, is_for_mtu=True)
     attached = spec.pop("Networks", None) or []  # where API versions before 1.25 have them
     attached = spec["TaskTemplate"].get("Networks") or attached
     spec["TaskTemplate"]["Networks"] = [net for net in attached if net["Target"] not in network_ids]
@@ -200,8 +196,8 @@ def stopped(spec: ServiceSpec, network_ids: Collection[str]) -> ServiceSpec:
 def started(spec: ServiceSpec, record: ServiceRecord, new_ids: Mapping[str, str]) -> ServiceSpec:
     """Undo `stopped`, with the networks' new IDs by their old ones, and add the affinity. Pure."""
     spec = _with_constraints(spec, add=record["hold"], remove=[_NOWHERE])
-    if record["replicas"] is not None:
-        spec["Mode"] = {"Replicated": {"Replicas": record["replicas"]}}
+    if (suspension := suspensions.suspension_of(spec)) and suspension.is_for_mtu:
+        spec = suspensions.resumed_spec(spec)
     spec["TaskTemplate"]["Networks"] = [
         {**network, "Target": new_ids.get(network["Target"], network["Target"])}
         for network in record["networks"]
@@ -299,26 +295,27 @@ def _reference(service: ServiceRecord) -> Service:
     return {"ID": service["id"], "Spec": {"Name": service["name"]}}
 
 
-def _has_ended(_: ServiceRecord, tasks: Sequence[Task]) -> bool:
+def _has_ended(_: Service, tasks: Sequence[Task]) -> bool:
     return all(state_of(task) in TERMINAL_STATES for task in tasks)
 
 
-def _is_placed(service: ServiceRecord, tasks: Sequence[Task]) -> bool:
+def _is_placed(service: Service, tasks: Sequence[Task]) -> bool:
     placed = [task for task in tasks if is_wanted(task) and task.get("NodeID")]
-    return len(placed) >= (service["replicas"] or 0)
+    return len(placed) >= (desired_replicas(service["Spec"]) or 0)
 
 
 def _wait_for_tasks(
     engine: Engine,
     services: Sequence[ServiceRecord],
-    is_done: Callable[[ServiceRecord, Sequence[Task]], bool],
+    is_done: Callable[[Service, Sequence[Task]], bool],
     timeout_s: float,
 ) -> None:
     """Wait until `is_done` holds for each service's tasks, or the timeout expires."""
     deadline = time.monotonic() + timeout_s
-    for service in services:
+    for record in services:
         with contextlib.suppress(Removed):
+            service = Services(engine).existing(record["name"])
             while time.monotonic() < deadline:
-                if is_done(service, Services(engine).tasks(_reference(service))):
+                if is_done(service, Services(engine).tasks(service)):
                     break
                 time.sleep(POLL_INTERVAL_S)

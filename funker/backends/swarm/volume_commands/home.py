@@ -63,6 +63,8 @@ def set_home(
             allowed_for(homes, users(), [node])
         if records:
             store.give_up(engine, source)
+        if empty:
+            store.set_awaits_files(engine, source, value=True)
         start_commands = [
             _stop(engine, each) for each in users() if empty and _scales(engine, each)
         ]
@@ -73,9 +75,11 @@ def set_home(
         else:
             record_home(engine, source, node)
             Keeper(engine, [source]).settle()
+        if not empty:
+            store.set_awaits_files(engine, source, value=False)
     homes = store.load(engine)
     for service in users():
-        if obstacle := homes.obstacle(service["Spec"]):
+        if obstacle := homes.misplacement(service["Spec"]):
             report_warning(f"{service['Spec']['Name']} can't start with it: {obstacle}")
     if not (records or users()):
         report_warning(f"nothing has mounted a {describe(source)} so far: see `funker volume ls`")

@@ -197,6 +197,8 @@ def _restore(
                 lines.append(f"restored {name} on {hostname(node)}")
                 if kept:
                     lines.append(f"its previous files are in the volume {kept} there")
+        for source in sources:
+            store.set_awaits_files(engine, source, value=False)
     _warn_of_placement(engine, sources, node)
     return lines
 

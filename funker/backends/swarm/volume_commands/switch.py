@@ -1,7 +1,10 @@
 """Gives volumes another home while their users are stopped, so that no write gets lost.
 
 - One write of the `Move` record switches all volumes, or cancels the change.
-- Whoever takes over an operation record of an interrupted command calls `conclude`.
+- Whoever takes over an operation record of an interrupted command calls `conclude`, and then
+  ends that user's `Suspension`.
+- An adopted service gets none, because Funker changes only its count. The reconciler starts it
+  again, as after any count that isn't its owner's.
 """
 
 from __future__ import annotations
@@ -17,10 +20,11 @@ from funker.backends.swarm import node_exclusion
 from funker.backends.swarm.copier.client import Copier
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Node, Service
-from funker.backends.swarm.rollout import stop_first
+from funker.backends.swarm.services import suspensions
+from funker.backends.swarm.services.components import is_adopted_service
 from funker.backends.swarm.services.exclusion_label import HOME_PREFIX
 from funker.backends.swarm.services.function_services import Services
-from funker.backends.swarm.services.service_reader import desired_replicas, is_function
+from funker.backends.swarm.services.service_reader import desired_replicas
 from funker.backends.swarm.volume_commands.lookup import operation_names
 from funker.backends.swarm.volumes import store
 from funker.backends.swarm.volumes.keeper import Keeper
@@ -42,11 +46,6 @@ def switching(
         sources=tuple(sources),
         destination=home_on(destination),
         operations=tuple(sorted(operation_names(sources, users))),
-        replicas={
-            user["Spec"]["Name"]: desired_replicas(user["Spec"]) or 0
-            for user in users
-            if not is_function(user)
-        },
     )
     try:
         for name in record.operations:
@@ -75,10 +74,6 @@ def conclude(engine: Engine, operation: str) -> None:
         # The receiver's container protects the copy from a prune until a holder does.
         Keeper(engine, record.sources).settle()
         Copier.for_move(engine, record.sources).close()
-        services = Services(engine)
-        for name, replicas in record.replicas.items():
-            if service := services.named(name):
-                services.set_replicas_if(service, replicas, _has_no_replicas)
         store.remove(engine, record)
 
 
@@ -108,19 +103,15 @@ def _stop(engine: Engine, users: Sequence[Service]) -> None:
     services = Services(engine)
     for user in users:
         report_progress(f"stopping {user['Spec']['Name']}")
-        if is_function(user):
-            services.change_spec(user, stop_first.stopped_spec)
+        if is_adopted_service(user):
+            services.set_replicas_if(user, 0, lambda _: True)
         else:
-            services.set_replicas_if(services.existing(user["Spec"]["Name"]), 0, lambda _: True)
+            services.change_spec(user, suspensions.stopped_spec)
     for user in users:
         services.wait_for_surplus(services.existing(user["Spec"]["Name"]))
 
 
 def _require_stopped(engine: Engine, users: Sequence[Service]) -> None:
     for name in (user["Spec"]["Name"] for user in users):
-        if not _has_no_replicas(Services(engine).existing(name)):
+        if desired_replicas(Services(engine).existing(name)["Spec"]) != 0:
             raise Overtaken(f"another client has started {name} during the move")
-
-
-def _has_no_replicas(service: Service) -> bool:
-    return desired_replicas(service["Spec"]) == 0

@@ -27,6 +27,7 @@ from funker.backends.swarm.volumes.rule import (
 )
 from funker.backends.swarm.volumes.survey import Survey
 from funker.progress_log import report_note
+from funker.spec.adoption.finding import Finding
 from funker.spec.reserved_names import SHARED_VOLUMES
 
 
@@ -52,9 +53,8 @@ def claim(engine: Engine, spec: ServiceSpec, *, starts_now: bool = True) -> None
                 raise store.unreadable_error(source)
     if is_placed_by_funker(spec):
         set_home_constraints(spec, homes.constraints(spec))
-    if starts_now and (obstacle := homes.obstacle(spec)):
-        hint = obstacle.fix or "Try again after that"
-        raise VolumeUnavailable(f"{spec['Name']} can't start: {obstacle.problem}", hint=f"{hint}.")
+    if starts_now:
+        _refuse(spec, homes.obstacle(spec))
 
 
 def claimed(engine: Engine, function: Service, *, starts_now: bool = True) -> Service:
@@ -63,6 +63,28 @@ def claimed(engine: Engine, function: Service, *, starts_now: bool = True) -> Se
         return function
     claim(engine, copy.deepcopy(function["Spec"]), starts_now=starts_now)
     return Services(engine).existing(function["Spec"]["Name"])
+
+
+def claimed_for_exec(engine: Engine, function: Service) -> Service:
+    """Like `claimed`, for a user's own command, which may bring the files of an empty home."""
+    function = claimed(engine, function, starts_now=False)
+    if governed_mounts(spec := function["Spec"]):
+        _refuse(spec, store.load(engine).misplacement(spec))
+    return function
+
+
+def accept_files(engine: Engine, function: Service) -> None:
+    """Let functions start on this one's volumes again, after `funker volume home --empty`."""
+    spec = function["Spec"]
+    for record in store.load(engine).records_of(spec) if governed_mounts(spec) else ():
+        if record.awaits_files:
+            store.set_awaits_files(engine, record.source, value=False)
+
+
+def _refuse(spec: ServiceSpec, obstacle: Finding | None) -> None:
+    if obstacle:
+        hint = obstacle.fix or "Try again after that"
+        raise VolumeUnavailable(f"{spec['Name']} can't start: {obstacle.problem}", hint=f"{hint}.")
 
 
 def _require_applicable_options(engine: Engine, spec: ServiceSpec, survey: Survey) -> None:

@@ -309,6 +309,8 @@ class Keeper:
             record.key for user in self._users for record in self._homes.records_of(user["Spec"])
         }
         for record in self._homes.records.values():
+            if record.awaits_files and not any(map(is_function, self.users_of(record.source))):
+                store.set_awaits_files(self._engine, record.source, value=False)  # none to scale
             checked = (self._homes.checked(home, record.source, stamps) for home in record.homes)
             # Whoever removes a volume after its last user means to.
             self._save_homes(record, checked if record.key in used else map(_unstamped, checked))

@@ -70,6 +70,8 @@ class VolumeRecord(Record, frozen=True):
     incomplete: frozenset[str] = frozenset()
     #: When a command last chose other data than the home's, in Unix time. 0 if none has.
     given_up_at: float = 0.0
+    #: Set by `home --empty`. No function runs its code on the volume until a user says so.
+    awaits_files: bool = False
 
     @property
     def key(self) -> str:
@@ -117,8 +119,6 @@ class Move(Record, frozen=True):
     destination: Home
     #: The names of the operation records that its command holds.
     operations: tuple[str, ...]
-    #: The replica counts to restore, by service. A function has its own in a label.
-    replicas: dict[str, int]
     phase: Literal["stopping", "copying", "switched", "cancelled"] = "stopping"
 
     @property

@@ -4,6 +4,8 @@
   prove nothing about other nodes, because Docker creates a volume on each node separately.
 - Funker writes no constraint into a stack's function or an adopted service, because their owner
   would remove it again. They wait until their own constraints confine them to the home.
+- After `home --empty`, a function waits for `funker scale`, or it would start a new database where
+  the user is about to put the old one.
 - A home keeps its label while it is paused, or unknown as after an election.
 - On a node that is drained or down, no holder protects the volume. The swarm has given up its tasks
   anyway, so the home loses its label, and gets it back once a holder has found the same volume.
@@ -21,7 +23,9 @@ from funker.backends.swarm.services.placement import hostname, is_down, matching
 from funker.backends.swarm.services.service_reader import (
     constraints_of,
     container_of,
+    desired_replicas,
     is_function,
+    policies_of,
     stack_of,
 )
 from funker.backends.swarm.volumes.driver import Driver
@@ -202,8 +206,22 @@ class Homes:
 
     def obstacle(self, spec: ServiceSpec) -> Finding | None:
         """Return why no replica can start now, or none that is certain to have its data."""
+        return self.misplacement(spec) or self._awaited_files(spec)
+
+    def misplacement(self, spec: ServiceSpec) -> Finding | None:
+        """Return why no container with this spec is certain to run at the home of its data."""
         is_in_stack = is_function({"Spec": spec}) and not is_placed_by_funker(spec)
         return self._unavailable(spec) or (self._unconfined(spec) if is_in_stack else None)
+
+    def _awaited_files(self, spec: ServiceSpec) -> Finding | None:
+        record = next((each for each in self.records_of(spec) if each.awaits_files), None)
+        if record is None or not is_function({"Spec": spec}):
+            return None
+        count = "auto" if policies_of({"Spec": spec}).scale else desired_replicas(spec) or 1
+        return Finding(
+            f"its {describe(record.source)} got an empty home, and its users are stopped",
+            f"Restore any files. Then start a user, as with `funker scale {user_of(spec)}={count}`",
+        )
 
     def _unconfined(self, spec: ServiceSpec) -> Finding | None:
         """Return how the swarm could start a stack's function without its data."""

@@ -60,6 +60,11 @@ def give_up(engine: Engine, source: str) -> None:
     change(engine, source, lambda record: record.model_copy(update={"given_up_at": time.time()}))
 
 
+def set_awaits_files(engine: Engine, source: str, *, value: bool) -> None:
+    """See `VolumeRecord.awaits_files`."""
+    change(engine, source, lambda record: record.model_copy(update={"awaits_files": value}))
+
+
 def unreadable_error(source: str) -> BackendError:
     return BackendError(
         f"the record of {source} is damaged, or from a later release of Funker",

@@ -3,6 +3,7 @@
 import contextlib
 import copy
 import io
+import json
 import sys
 from unittest import mock
 
@@ -16,13 +17,16 @@ from funker.backends.swarm.backend import Swarm
 from funker.backends.swarm.backup import importer
 from funker.backends.swarm.control_plane import compose, mtu_change, saved_settings
 from funker.backends.swarm.mtu import echo, probe
-from funker.backends.swarm.rollout import preflight
+from funker.backends.swarm.rollout import preflight, stop_first
 from funker.backends.swarm.services import components
 from funker.backends.swarm.services.components import RELEASE_LABEL
 from funker.backends.swarm.services.network import MTU_OPTION
 from funker.backends.swarm.services.references import ensure_function_network
+from funker.backends.swarm.services.suspensions import stopped_spec
 from funker.cli import main, session
+from funker.migrations.swarm.suspensions import convert_counts
 from funker.progress_log import progress_handler
+from funker.spec.labels import STOPPED_LABEL
 from tests.unit.backends.swarm.fake_swarm import FakeSwarm
 
 
@@ -242,6 +246,34 @@ def test_a_change_restores_all_services_wherever_it_is_interrupted(
     assert (mtu_change.unfinished(engine), mtu_change.plan(engine, 1280)) == (None, None)
     assert saved_settings.options(engine) == {"FUNKER_MTU": "1280", "FUNKER_HTTP": "80"}
     assert not any(node["Spec"]["Labels"] for node in in_use.nodes)
+
+
+def test_a_service_that_another_change_has_stopped_stays_so(in_use):
+    in_use.add(stopped_spec(service("migrating", "funker")))
+    before = specs(in_use)
+    mtu_change.apply(in_use.engine, mtu_change.plan(in_use.engine, 1280))
+    assert specs(in_use) == before
+
+
+def test_only_the_change_resumes_a_service_that_it_has_detached(in_use):
+    interrupt_change(in_use.engine)
+    before = specs(in_use)
+    stop_first.resume(in_use.engine, "db")
+    assert specs(in_use) == before
+
+
+def test_an_upgrade_keeps_the_counts_in_an_unfinished_change(in_use):
+    before = specs(in_use)
+    interrupt_change(in_use.engine)
+    of_0_4_0 = mtu_change.unfinished(in_use.engine)
+    for record in of_0_4_0["services"]:
+        spec = in_use.services[record["id"]]["Spec"]
+        record["replicas"] = json.loads(spec["Labels"].pop(STOPPED_LABEL, "{}")).get("replicas")
+    saved_settings.save(in_use.engine, {"mtu_change": of_0_4_0})
+    convert_counts(in_use.engine)
+    convert_counts(in_use.engine)
+    mtu_change.finish(in_use.engine)
+    assert specs(in_use) == before
 
 
 def test_the_reconciler_stops_first_and_a_service_with_data_returns_to_its_node(in_use):

@@ -4,12 +4,14 @@ import contextlib
 import copy
 import json
 import re
+from types import SimpleNamespace
 
 import pytest
 
 from funker.backends.errors import BackendError, VolumeUnavailable
 from funker.backends.swarm.backend import Swarm
-from funker.backends.swarm.services.adoption_records import ADOPTIONS
+from funker.backends.swarm.rollout.service_change import ServiceEdit
+from funker.backends.swarm.services.adoption_records import ADOPTIONS, change_ownership
 from funker.backends.swarm.services.components import COMPONENT_LABEL, HOLDER_LABEL
 from funker.backends.swarm.services.exclusion_label import set_home_constraints
 from funker.backends.swarm.services.function_services import Services
@@ -18,15 +20,17 @@ from funker.backends.swarm.services.placement import eligible_nodes, matching_no
 from funker.backends.swarm.services.service_settings import SwarmContext
 from funker.backends.swarm.services.service_spec import service_spec, specs_equal
 from funker.backends.swarm.services.store import SwarmStore
+from funker.backends.swarm.services.suspensions import suspension_of
 from funker.backends.swarm.temporary_service import NodeOutput
 from funker.backends.swarm.volume_commands import move
-from funker.backends.swarm.volume_commands.switch import record_home
+from funker.backends.swarm.volume_commands.switch import record_home, switching
 from funker.backends.swarm.volumes import holder, removal, store
-from funker.backends.swarm.volumes.claim import claim
+from funker.backends.swarm.volumes.claim import claim, claimed_for_exec
 from funker.backends.swarm.volumes.keeper import Keeper, needs_keeper
 from funker.backends.swarm.volumes.record import constraint_for, key_of
 from funker.backends.swarm.volumes.survey import Survey
 from funker.migrations.swarm import volumes as migration
+from funker.migrations.swarm.suspensions import convert_counts
 from funker.progress_log import progress_handler
 from funker.spec import FunctionSpec, canary
 from tests.unit.backends.swarm.fake_swarm import CREATED, FakeSwarm
@@ -392,6 +396,130 @@ def test_after_the_home_has_left_the_users_start_only_on_a_copy(swarm, set_home,
     assert swarm.homes.record("data").given_up_at
     swarm.play()
     assert swarm.spec()["Mode"]["Replicated"]["Replicas"] == (0 if empty else 1)
+
+
+@pytest.fixture
+def emptied(swarm, monkeypatch):
+    """The backend, after `funker volume home data b --empty` for an app with a worker."""
+    monkeypatch.setattr(Survey, "content", lambda *_: {"b": "empty"})
+    swarm.networks.append({"Id": "n0", "Name": "funker", "Driver": "overlay", "Scope": "swarm"})
+    for spec in (app(scale={"min": 0, "max": 2}), app("worker")):
+        swarm.run(spec, "b")
+    swarm.play()
+    swarm.replicas |= {"app": "", "worker": ""}
+    backend = Swarm(swarm.engine)
+    backend.set_volume_home("data", "b", empty=True, force=False)
+    swarm.play()
+    return backend
+
+
+@pytest.mark.parametrize(
+    ("spec", "fix"),
+    [
+        (app(scale={"min": 0, "max": 2}), "app=auto"),
+        (app(as_canary=True), "app=1"),
+        (app("worker"), "worker=1"),
+        (app("new", mounts=[READER]), "new=1"),
+        (in_stack(app(constraints=["node.hostname==b"])), "app=1"),
+    ],
+    ids=["a new version", "a canary", "another user", "a new user", "a stack's function"],
+)
+def test_no_version_starts_on_an_empty_home(swarm, emptied, spec, fix):
+    with pytest.raises(VolumeUnavailable, match="data got an empty home") as raised:
+        claim(swarm.engine, spec)
+    assert f"`funker scale {fix}`" in raised.value.hint
+
+
+def test_only_a_users_own_command_runs_on_an_empty_home(swarm, emptied):
+    service = Services(swarm.engine).existing("app")
+    with pytest.raises(VolumeUnavailable, match="empty home"):  # a new secret or key
+        ServiceEdit(swarm.engine, service).verify()
+    assert emptied.restart("app") == 0
+    emptied.scale("app", 0)
+    assert all("empty home" in function.problem for function in emptied.functions())
+    assert claimed_for_exec(swarm.engine, service)["ID"] == service["ID"]
+    swarm.play("down")
+    with pytest.raises(VolumeUnavailable, match="on b, which is down"):
+        claimed_for_exec(swarm.engine, service)
+
+
+@pytest.mark.parametrize("command", ["scale", "auto", "home", "rm"])
+def test_what_ends_the_wait_on_an_empty_home(swarm, emptied, monkeypatch, command):
+    if command == "scale":
+        emptied.scale("worker", 1, wait=False)
+    elif command == "auto":
+        emptied.unpin("app")
+    elif command == "home":
+        monkeypatch.setattr(Survey, "content", lambda *_: {"b": "files"})
+        emptied.set_volume_home("data", "b", empty=False, force=False)
+    else:
+        for name in ("app", "worker"):
+            assert swarm.homes.record("data").awaits_files
+            swarm.engine.api.remove_service(name)
+            swarm.play()
+    claim(swarm.engine, app())
+    assert not swarm.homes.record("data").awaits_files
+
+
+def interrupt_move(swarm, spec):
+    """Leave what a move leaves that is killed while it copies. Return the users' spec before."""
+    swarm.run(spec, "bb")
+    swarm.play()
+    before, swarm.replicas["app"] = copy.deepcopy(swarm.spec()), ""
+    dead = SimpleNamespace(leftovers=SimpleNamespace(recover=lambda _: None))
+    users = [Services(swarm.engine).existing("app")]
+    with (
+        contextlib.suppress(KeyError),
+        switching(swarm.engine, dead, ["data"], swarm.node("c"), users),
+    ):
+        raise KeyError
+    assert swarm.spec()["Mode"]["Replicated"]["Replicas"] == 0
+    return before
+
+
+@pytest.mark.parametrize(
+    "labels",
+    [{}, {"funker.scale.max": "1", "funker.scale.pinned": "no"}, app()["Labels"]],
+    ids=["another service", "with labels of scaling", "a function"],
+)
+def test_a_killed_move_gives_each_user_its_count_back(swarm, labels):
+    before = interrupt_move(swarm, app() | {"Labels": dict(labels)})
+    assert suspension_of(swarm.spec()).replicas == 2
+    Swarm(swarm.engine).operations.leftovers.recover("app")
+    assert (swarm.spec(), swarm.homes.moves) == (before, [])
+
+
+def test_a_move_changes_only_the_count_of_an_adopted_service_and_not_its_owners(swarm):
+    before = interrupt_move(swarm, adopted())
+    assert swarm.spec() == before | {"Mode": {"Replicated": {"Replicas": 0}}}
+    assert owners_count(swarm) == 2
+
+
+def owners_count(swarm):
+    service = Services(swarm.engine).existing("app")
+    return change_ownership(swarm.engine, service, lambda known: known).count
+
+
+@pytest.mark.parametrize("labels", [{}, {"funker.enable": "true"}], ids=["plain", "adopted"])
+def test_an_upgrade_keeps_the_count_in_an_unfinished_move(swarm, labels):
+    swarm.run(app() | {"Labels": dict(labels)}, "")
+    of_0_4_0 = {
+        "format": 1,
+        "revision": 2,
+        "sources": ["data"],
+        "destination": {"node_id": "c", "hostname": "c", "stamp": "", "is_replaced": False},
+        "operations": ["app", f"volume.{key_of('data')}"],
+        "replicas": {"app": 3, "removed": 1},
+        "phase": "copying",
+    }
+    key = f"funker-volume-move-{key_of('data')}"
+    content = json.dumps(of_0_4_0).encode()
+    SwarmStore(swarm.engine).put("config", f"{key}-2", content, {store.MOVE_LABEL: key})
+    convert_counts(swarm.engine)
+    convert_counts(swarm.engine)
+    Swarm(swarm.engine).operations.leftovers.recover("app")
+    assert (swarm.spec()["Mode"]["Replicated"]["Replicas"], owners_count(swarm)) == (3, 3)
+    assert (swarm.spec()["Labels"], swarm.homes.moves) == (labels, [])
 
 
 def test_an_empty_home_is_refused_on_a_node_that_a_function_could_not_use(swarm, monkeypatch):
