@@ -179,6 +179,7 @@ def test_retention_spares_the_archive_that_a_restore_is_reading(
     funker = local(machine)
     source = s3.url("leased") if place == "bucket" else str(directory)
     destination = s3.bucket("leased") if place == "bucket" else Directory(directory)
+    funker.ok(*UP)  # creates the job store
     options = ("--backup", source, "--backup-keep", "1")
     funker.ok(*UP, *options, env=with_login() if place == "bucket" else {})
     (archive,) = until(lambda: names.archives(destination.file_names()), "the first backup")
@@ -197,7 +198,7 @@ def test_retention_spares_the_archive_that_a_restore_is_reading(
             wait_for_backups(machine, 2)
             assert archive in names.archives(destination.file_names())
             os.write(keyboard, b"y\n")
-            assert restore.wait(WAIT_TIMEOUT_S) == 0
+            assert restore.wait(WAIT_TIMEOUT_S) == 0, os.read(keyboard, 2**16)
         finally:
             restore.kill()
             os.close(keyboard)
