@@ -57,8 +57,7 @@ PRELOADS_LABEL = "funker.preloads"
 CREATED_LABEL = "funker.created"
 #: Set by `funker scale`, which pins the number of replicas and suspends autoscaling.
 PINNED_LABEL = "funker.scale.pinned"
-#: Set while a service is stopped for an update, a move, a restore or a change of the MTU. Has the
-#: count to restore.
+#: Has the replica count to restore after an unfinished change, such as a `stop-first` update.
 STOPPED_LABEL = "funker.stopped-for-update"
 #: The port of a web server. In a stack file, the server's image must set the same port.
 PORT_LABEL = SETTINGS["port"].label

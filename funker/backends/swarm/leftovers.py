@@ -5,7 +5,7 @@ from __future__ import annotations
 from funker.backends.operations.manager import ReleaseState
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.rollout import preflight, release_command, stop_first
-from funker.backends.swarm.services import suspensions
+from funker.backends.swarm.services import saved_counts
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.volumes import store as volume_store
 
@@ -21,7 +21,7 @@ class SwarmLeftovers:
 
     def is_stopped(self, name: str) -> bool:
         service = Services(self._engine).named(name)
-        return service is not None and suspensions.is_stopped(service)
+        return service is not None and saved_counts.is_stopped(service)
 
     def clear_release(self, name: str) -> None:
         release_command.remove_release_commands(self._engine, name)

@@ -10,7 +10,14 @@ from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.services.components import services_by_component
 from funker.backends.swarm.services.function_services import Services
 from funker.migrations.migration import Action, Migration, Step
-from funker.migrations.swarm import adopted, components, controller, functions, suspensions, volumes
+from funker.migrations.swarm import (
+    adopted,
+    components,
+    controller,
+    functions,
+    saved_counts,
+    volumes,
+)
 
 STEPS = (
     Step(format=3, prepare=controller.label_keys),
@@ -21,7 +28,7 @@ STEPS = (
     Step(format=3, finish=volumes.replace_constraints),
     Step(format=3, finish=volumes.remove_old_labels),
     Step(format=3, finish=volumes.announce_backups),
-    Step(format=3, prepare=suspensions.convert_counts),
+    Step(format=3, prepare=saved_counts.convert_counts, finish=saved_counts.remove_gateway_label),
     Step(format=3, prepare=adopted.restore_lowered_counts),
     Step(format=3, prepare=adopted.record_unknown_counts),
     # Twice, because the old controller may deploy until it is replaced.

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from funker.backends.swarm.adopted.leaving import HAND_BACK_LABEL
 from funker.backends.swarm.control_plane import proxy_networks
-from funker.backends.swarm.control_plane.address import gateway_return
 from funker.backends.swarm.engine.objects import ServiceSpec
+from funker.backends.swarm.services.saved_counts import resumed_spec
 
 #: The label that records the gateway's replica count as set by `up`, to detect manual scaling.
 _GATEWAYS_LABEL = "funker.gateways"
@@ -16,7 +16,7 @@ _GATEWAYS_LABEL = "funker.gateways"
 
 def operator_changes(gateway: ServiceSpec) -> ServiceSpec:
     """Return the fields of the gateway's spec that `with_operator_changes` reads."""
-    gateway = gateway_return.usual_spec(gateway)
+    gateway = resumed_spec(gateway)
     return {
         "Labels": gateway.get("Labels") or {},
         "TaskTemplate": {"Networks": gateway["TaskTemplate"].get("Networks") or []},
@@ -26,7 +26,7 @@ def operator_changes(gateway: ServiceSpec) -> ServiceSpec:
 
 def with_operator_changes(desired_spec: ServiceSpec, current: ServiceSpec) -> ServiceSpec:
     """Merge in the labels, networks and replica count that an operator has set on the gateway."""
-    current = gateway_return.usual_spec(current)
+    current = resumed_spec(current)
     template = desired_spec["TaskTemplate"]
     desired_networks = {network["Target"]: network for network in template["Networks"]}
     left = set(proxy_networks.ids_in(current)) - desired_networks.keys()

@@ -29,7 +29,7 @@ from funker.backends.swarm.engine.objects import (
     ServiceSpec,
     Task,
 )
-from funker.backends.swarm.services import components, node_labels, suspensions
+from funker.backends.swarm.services import components, node_labels, saved_counts
 from funker.backends.swarm.services.availability import MTU_CHANGE_LABEL
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import (
@@ -185,8 +185,8 @@ def record_of(service: Service, tasks: Sequence[Task], node_ids: Sequence[str]) 
 def stopped(spec: ServiceSpec, network_ids: Collection[str]) -> ServiceSpec:
     """Return the spec without tasks and without these networks. Pure."""
     spec = _with_constraints(spec, add=[] if "Replicated" in spec["Mode"] else [_NOWHERE])
-    if desired_replicas(spec):  # one without replicas may be suspended for another reason
-        spec = suspensions.stopped_spec(spec, is_for_mtu=True)
+    if desired_replicas(spec):  # one without replicas may be stopped for another reason
+        spec = saved_counts.stopped_spec(spec, reason="mtu")
     attached = spec.pop("Networks", None) or []  # where API versions before 1.25 have them
     attached = spec["TaskTemplate"].get("Networks") or attached
     spec["TaskTemplate"]["Networks"] = [net for net in attached if net["Target"] not in network_ids]
@@ -196,8 +196,8 @@ def stopped(spec: ServiceSpec, network_ids: Collection[str]) -> ServiceSpec:
 def started(spec: ServiceSpec, record: ServiceRecord, new_ids: Mapping[str, str]) -> ServiceSpec:
     """Undo `stopped`, with the networks' new IDs by their old ones, and add the affinity. Pure."""
     spec = _with_constraints(spec, add=record["hold"], remove=[_NOWHERE])
-    if (suspension := suspensions.suspension_of(spec)) and suspension.is_for_mtu:
-        spec = suspensions.resumed_spec(spec)
+    if saved_counts.reason_of(spec) == "mtu":
+        spec = saved_counts.resumed_spec(spec)
     spec["TaskTemplate"]["Networks"] = [
         {**network, "Target": new_ids.get(network["Target"], network["Target"])}
         for network in record["networks"]

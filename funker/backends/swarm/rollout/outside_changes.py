@@ -6,7 +6,7 @@ from funker.backends.errors import ChangedOutside, Removed
 from funker.backends.operations.held import require_held
 from funker.backends.swarm.engine.objects import Service
 from funker.backends.swarm.services.function_services import Services
-from funker.backends.swarm.services.suspensions import resumed_spec
+from funker.backends.swarm.services.saved_counts import resumed_spec
 from funker.backends.swarm.stack_versions import template_of
 from funker.spec.access import OtherVersions
 

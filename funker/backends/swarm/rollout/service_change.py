@@ -19,7 +19,7 @@ from funker.backends.swarm.rollout import stop_first
 from funker.backends.swarm.rollout.outside_changes import require_unchanged, reread
 from funker.backends.swarm.rollout.preflight import run_preflight
 from funker.backends.swarm.rollout.replica_readiness import wait_for_update
-from funker.backends.swarm.services import function_keys, suspensions
+from funker.backends.swarm.services import function_keys, saved_counts
 from funker.backends.swarm.services.availability import require_undrained
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.health_check import has_health_check, set_health_check
@@ -116,11 +116,11 @@ class ServiceChange:
         """
         assert self.before is not None
         before, services = self.before, self._services
-        stopped = functools.partial(suspensions.stopped_spec, app=app)
+        stopped = functools.partial(saved_counts.stopped_spec, app=app)
         services.change_spec(reread(services, before), stopped)
 
         def fetch() -> list[Task]:
-            if not suspensions.is_stopped(reread(services, before)):
+            if not saved_counts.is_stopped(reread(services, before)):
                 raise ChangedOutside(self.name)
             return services.tasks(before)
 
@@ -180,12 +180,12 @@ class ServiceChange:
     def _restore_spec(self, before: Service) -> None:
         order = (self.after["Spec"].get("UpdateConfig") or {}).get("Order")
         stops_first = order == "stop-first" or self.excludes_old_version
-        spec = suspensions.resumed_spec(before["Spec"])
+        spec = saved_counts.resumed_spec(before["Spec"])
         if stops_first and not stack_of(before):
             spec["UpdateConfig"] = UPDATE_IN_PLACE
         # One write stops the new version and restores the old one, so only that can be resumed.
         if must_stop := self._must_stop(spec):
-            spec = suspensions.stopped_spec(spec)
+            spec = saved_counts.stopped_spec(spec)
         check = functools.partial(require_unchanged, self.after)
         self._services.update(before["ID"], spec, is_undo=True, check=check)
         if must_stop:

@@ -27,7 +27,7 @@ from funker.backends.swarm.rollout.release_command import (
 )
 from funker.backends.swarm.rollout.replica_readiness import has_loaded, wait_for_tasks
 from funker.backends.swarm.rollout.service_change import ServiceChange
-from funker.backends.swarm.services import hash_seeds, log_rotation, suspensions
+from funker.backends.swarm.services import hash_seeds, log_rotation, saved_counts
 from funker.backends.swarm.services.components import is_adopted_service
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import network_names, retry_without_removed_networks
@@ -97,7 +97,7 @@ class ServiceRollout:
         if before is not None:
             _require_deployable(self._spec.name, before)
             before = self._before = claimed(self._engine, before, starts_now=False)
-        resumed = suspensions.resumed_spec(before["Spec"]) if before else None
+        resumed = saved_counts.resumed_spec(before["Spec"]) if before else None
         spec = with_replicas(self._spec, desired_replicas(resumed) if resumed else None)
         desired_spec, warnings = retry_without_removed_networks(
             functools.partial(self._desired_spec, spec, info)
@@ -127,7 +127,7 @@ class ServiceRollout:
         return RolloutPlan(
             old=running.spec if running else None,
             outcome="unchanged" if self._is_unchanged else "updated",
-            restarted=restarted or suspensions.is_stopped(before),
+            restarted=restarted or saved_counts.is_stopped(before),
             was_pinned=policies_of({"Spec": resumed}).pinned,
             warnings=warnings + self._distribute_image(desired_spec, only_missing=not restarted),
         )
@@ -145,7 +145,7 @@ class ServiceRollout:
         arguments = self._spec.release_command_arguments
         self._run(lambda: run_release_command(self._engine, self._change.desired_spec, arguments))
         name = self._spec.name
-        if self._has_stopped and not suspensions.is_stopped(self._services.existing(name)):
+        if self._has_stopped and not saved_counts.is_stopped(self._services.existing(name)):
             report_warning(f"another client has started {name} during its release command")
 
     def preflight(self, url_check: UrlCheck | None) -> bool:
@@ -249,7 +249,7 @@ def running_version(engine: Engine, service: Service | None) -> RunningVersion |
     if service is None or stack_of(service):
         return None
     try:
-        spec = spec_of({"Spec": suspensions.resumed_spec(service["Spec"])}, network_names(engine))
+        spec = spec_of({"Spec": saved_counts.resumed_spec(service["Spec"])}, network_names(engine))
     except SpecError:  # manually edited
         return None
     is_verified = functools.partial(_is_verified, engine, service)
@@ -265,7 +265,7 @@ def scale(engine: Engine, service: Service, replicas: int, *, wait: bool) -> Non
         accept_files(engine, service)
     service = claimed(engine, service, starts_now=is_growth)
     enter_phase(name, "writing")
-    if suspensions.suspension_of(service["Spec"]):
+    if saved_counts.saved_count_of(service["Spec"]):
         services.change_spec(service, lambda spec: stop_first.scaled_spec(spec, replicas))
     if services.scale(service, replicas):
         report_progress(f"{name}: {replicas} replica{'' if replicas == 1 else 's'} wanted")

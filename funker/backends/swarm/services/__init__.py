@@ -6,7 +6,7 @@ service_reader     reads service specs, including those of stack files
 service_status     the status of functions
 adoption_records   stores the records of each adopted service
 ownership          follows what the owner of an adopted service has written
-suspensions        remembers the replica count of a service that a change has stopped
+saved_counts       remembers the replica count that an unfinished change has to restore
 node_images        records which images each node has
 exclusion_label    names the labels that keep a function off a node without its image or data
 availability       detects that a command's own node is drained

@@ -2,7 +2,7 @@
 
 - One write of the `Move` record switches all volumes, or cancels the change.
 - Whoever takes over an operation record of an interrupted command calls `conclude`, and then
-  ends that user's `Suspension`.
+  restores that user's `SavedCount`.
 - An adopted service gets none, because Funker changes only its count. The reconciler starts it
   again, as after any count that isn't its owner's.
 """
@@ -20,7 +20,7 @@ from funker.backends.swarm import node_exclusion
 from funker.backends.swarm.copier.client import Copier
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Node, Service
-from funker.backends.swarm.services import suspensions
+from funker.backends.swarm.services import saved_counts
 from funker.backends.swarm.services.components import is_adopted_service
 from funker.backends.swarm.services.exclusion_label import HOME_PREFIX
 from funker.backends.swarm.services.function_services import Services
@@ -106,7 +106,7 @@ def _stop(engine: Engine, users: Sequence[Service]) -> None:
         if is_adopted_service(user):
             services.set_replicas_if(user, 0, lambda _: True)
         else:
-            services.change_spec(user, suspensions.stopped_spec)
+            services.change_spec(user, saved_counts.stopped_spec)
     for user in users:
         services.wait_for_surplus(services.existing(user["Spec"]["Name"]))
 

@@ -14,8 +14,8 @@ from funker.backends.swarm.backend import Swarm
 from funker.backends.swarm.rollout.preflight import preflight_spec
 from funker.backends.swarm.rollout.release_command import one_off_spec
 from funker.backends.swarm.rollout.service_change import ServiceEdit
+from funker.backends.swarm.services.saved_counts import stopped_spec
 from funker.backends.swarm.services.service_reader import mounted_names
-from funker.backends.swarm.services.suspensions import stopped_spec
 from funker.backends.swarm.temporary_service import EXEC_LABEL, secret_reference, single_task_spec
 from tests.unit.backends.swarm.fake_swarm import CREATED, FakeSwarm
 from tests.unit.backends.swarm.rollout.test_stop_first import app

@@ -22,9 +22,9 @@ from funker.backends.swarm.services import components
 from funker.backends.swarm.services.components import RELEASE_LABEL
 from funker.backends.swarm.services.network import MTU_OPTION
 from funker.backends.swarm.services.references import ensure_function_network
-from funker.backends.swarm.services.suspensions import stopped_spec
+from funker.backends.swarm.services.saved_counts import stopped_spec
 from funker.cli import main, session
-from funker.migrations.swarm.suspensions import convert_counts
+from funker.migrations.swarm.saved_counts import convert_counts
 from funker.progress_log import progress_handler
 from funker.spec.labels import STOPPED_LABEL
 from tests.unit.backends.swarm.fake_swarm import FakeSwarm

@@ -6,8 +6,8 @@ stopped once the new one is ready, and finishes its requests.
 Gateways without a published port have no homes. After a failover, two of them may share a node,
 and the swarm never separates them. So one of them moves to any node without a gateway.
 
-Invariant: during the move, a label of the service has its usual number of replicas. So the next
-reconciler, or `funker up`, can end a move that was interrupted.
+Invariant: during the move, the service's `SavedCount` has its usual number of replicas. So the
+next reconciler, or `funker up`, can end a move that was interrupted.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from collections.abc import Sequence, Set
 from operator import itemgetter
 
 from funker.backends.errors import ControllerFailed
+from funker.backends.saved_count import SavedCount
 from funker.backends.swarm.control_plane import node_affinity
 from funker.backends.swarm.control_plane.address import homes, serving
 from funker.backends.swarm.engine.client import Engine
@@ -25,13 +26,13 @@ from funker.backends.swarm.engine.objects import Node, Service, ServiceSpec, Tas
 from funker.backends.swarm.services import components
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.placement import eligible_nodes, hostname
-from funker.backends.swarm.services.service_reader import desired_replicas, labels_of
+from funker.backends.swarm.services.saved_counts import reason_of, resumed_spec, with_saved_count
+from funker.backends.swarm.services.service_reader import desired_replicas
 from funker.backends.swarm.services.tasks import error_of, is_running, is_wanted
 from funker.backends.swarm.temporary_service import poll_tasks
 
 log = logging.getLogger(__name__)
 
-_REPLICAS_LABEL = "funker.return.v1.replicas"
 #: Timeout for the new replica to respond, which may include a pull, and for the old one to stop.
 _STEP_TIMEOUT_S = 120.0
 _POLL_INTERVAL_S = 0.5
@@ -90,7 +91,7 @@ def spread(engine: Engine, gateway: Service, free: Sequence[Node]) -> None:
 
 
 def is_unfinished(gateway: Service) -> bool:
-    return _REPLICAS_LABEL in labels_of(gateway)
+    return reason_of(gateway["Spec"]) == "surge"
 
 
 def wait(engine: Engine) -> None:
@@ -110,31 +111,26 @@ def finish(engine: Engine, gateway: Service, *, can_reach_tasks: bool = True) ->
     """
     services = Services(engine)
     running = sorted(filter(is_running, services.tasks(gateway)), key=itemgetter("CreatedAt"))
-    if len(running) > (desired_replicas(usual_spec(gateway["Spec"])) or 1):
+    if len(running) > (_usual_replicas(gateway["Spec"]) or 1):
         *others, newest = running
         # The swarm might keep a replica that isn't ready, and remove one that is.
         if not (can_reach_tasks and serving.responds(gateway, newest)):
             _stop_elsewhere(engine, gateway, {task["NodeID"] for task in others})
-    services.change_spec(gateway, lambda spec: {**spec, "Mode": usual_spec(spec)["Mode"]})
+    services.change_spec(gateway, lambda spec: {**spec, "Mode": resumed_spec(spec)["Mode"]})
     node_affinity.restrict(engine, "gateway", ())
-    services.change_spec(gateway, usual_spec)
+    services.change_spec(gateway, resumed_spec)
 
 
-def usual_spec(spec: ServiceSpec) -> ServiceSpec:
-    """Return the gateway's spec without the changes of a move. Pure."""
-    labels = dict(spec.get("Labels") or {})
-    if replicas := labels.pop(_REPLICAS_LABEL, ""):
-        return {**spec, "Labels": labels, "Mode": {"Replicated": {"Replicas": int(replicas)}}}
-    return spec
+def _usual_replicas(spec: ServiceSpec) -> int:
+    return desired_replicas(resumed_spec(spec)) or 0
 
 
 def _marked(spec: ServiceSpec) -> ServiceSpec:
-    return {**spec, "Labels": {_REPLICAS_LABEL: str(desired_replicas(spec)), **spec["Labels"]}}
+    return with_saved_count(spec, SavedCount(_usual_replicas(spec), reason="surge"))
 
 
 def _with_additional_replica(spec: ServiceSpec) -> ServiceSpec:
-    spec = _marked(spec)
-    return {**spec, "Mode": {"Replicated": {"Replicas": int(spec["Labels"][_REPLICAS_LABEL]) + 1}}}
+    return {**_marked(spec), "Mode": {"Replicated": {"Replicas": _usual_replicas(spec) + 1}}}
 
 
 def _stop_elsewhere(engine: Engine, gateway: Service, node_ids: Set[str]) -> None:

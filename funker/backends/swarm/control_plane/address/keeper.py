@@ -25,6 +25,7 @@ from funker.backends.swarm.services import components, node_labels
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import STACK_LABEL
 from funker.backends.swarm.services.placement import hostname, node_state
+from funker.backends.swarm.services.saved_counts import resumed_spec
 from funker.backends.swarm.services.service_reader import desired_replicas, is_updating
 from funker.backends.swarm.storage.error_log import ErrorLog
 from funker.backends.swarm.volumes.record import COMPONENT_LABELS
@@ -64,7 +65,7 @@ def gateway_addresses(engine: Engine) -> list[str]:
     if not (current := components.addresses(engine, "gateway")):
         return []
     gateway = components.services_by_component(engine)["gateway"]
-    gateway = {**gateway, "Spec": gateway_return.usual_spec(gateway["Spec"])}
+    gateway = {**gateway, "Spec": resumed_spec(gateway["Spec"])}
     port = components.published_port(gateway)
     with engine.errors():
         running = homes.running_tasks(Services(engine).tasks(gateway))

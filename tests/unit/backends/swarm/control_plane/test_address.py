@@ -16,6 +16,7 @@ from funker.backends.swarm.control_plane.address import (
 from funker.backends.swarm.control_plane.up import https_nodes
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.placement import matching_nodes
+from funker.migrations.swarm import saved_counts as migration
 from tests.unit.backends.swarm.fake_swarm import FakeSwarm
 
 GATEWAY = homes.Label(homes.GATEWAY.name, "8080")
@@ -136,6 +137,21 @@ def test_an_interrupted_return_leaves_no_replica_and_no_restriction(swarm, monke
     spec = services.existing("funker_gateway")["Spec"]
     assert (spec["Mode"], spec["Labels"]) == (usual["Mode"], usual["Labels"])
     assert matching_nodes(spec["TaskTemplate"], swarm.nodes) == swarm.nodes
+
+
+@pytest.mark.parametrize("began", ["before the upgrade", "during the upgrade"])
+def test_an_upgrade_keeps_the_usual_count_of_a_returning_gateway(swarm, monkeypatch, began):
+    monkeypatch.setattr(gateway_return.serving, "responds", lambda *_: True)
+    usual, services = service("gateway")["Spec"], Services(swarm.engine)
+    labels = usual["Labels"] | {"funker.return.v1.replicas": "1"}
+    services.create(usual | {"Labels": labels, "Mode": {"Replicated": {"Replicas": 2}}})
+    if began == "before the upgrade":
+        migration.convert_counts(swarm.engine)
+        assert gateway_return.is_unfinished(services.existing("funker_gateway"))
+    migration.remove_gateway_label(swarm.engine)
+    gateway_return.finish(swarm.engine, services.existing("funker_gateway"))
+    spec = services.existing("funker_gateway")["Spec"]
+    assert (spec["Mode"], spec["Labels"]) == (usual["Mode"], usual["Labels"])
 
 
 def test_up_keeps_the_older_gateway_when_it_abandons_a_move(swarm, monkeypatch):

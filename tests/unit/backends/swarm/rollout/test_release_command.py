@@ -14,7 +14,7 @@ from funker.backends.swarm.rollout.release_command import (
     release_state,
     run_release_command,
 )
-from funker.backends.swarm.services import suspensions, tasks
+from funker.backends.swarm.services import saved_counts, tasks
 from funker.images.dockerfiles.runtime_dockerfile import ENTRYPOINT, RELOCATABLE_ENTRYPOINT
 from funker.images.runtime import SECRET_SUPPORT
 from funker.progress_log import progress_handler
@@ -70,7 +70,7 @@ def test_a_failed_release_command_reports_its_reason_and_its_output(swarm, statu
 
 
 def test_an_app_stays_stopped_if_the_node_of_its_release_command_goes_down(swarm):
-    swarm.add(suspensions.stopped_spec(app(1)))
+    swarm.add(saved_counts.stopped_spec(app(1)))
     swarm.nodes[0]["Status"]["State"] = "down"
     with pytest.raises(ReleaseCommandFailed, match="may still be running on a node that is down"):
         run_release_command(swarm.engine, app(2), ["migrate"])
@@ -79,7 +79,7 @@ def test_an_app_stays_stopped_if_the_node_of_its_release_command_goes_down(swarm
     swarm.task_overrides["node-1"] = ("shutdown", "")
     assert release_state(swarm.engine, "app") == "ended"
     stop_first.resume(swarm.engine, "app")
-    assert suspensions.is_stopped(swarm.services["service-1"])
+    assert saved_counts.is_stopped(swarm.services["service-1"])
 
 
 def test_a_line_is_printed_once_although_the_engine_sends_it_in_each_poll(swarm):

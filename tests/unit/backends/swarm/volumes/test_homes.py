@@ -17,10 +17,10 @@ from funker.backends.swarm.services.exclusion_label import set_home_constraints
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import STACK_LABEL
 from funker.backends.swarm.services.placement import eligible_nodes, matching_nodes
+from funker.backends.swarm.services.saved_counts import saved_count_of
 from funker.backends.swarm.services.service_settings import SwarmContext
 from funker.backends.swarm.services.service_spec import service_spec, specs_equal
 from funker.backends.swarm.services.store import SwarmStore
-from funker.backends.swarm.services.suspensions import suspension_of
 from funker.backends.swarm.temporary_service import NodeOutput
 from funker.backends.swarm.volume_commands import move
 from funker.backends.swarm.volume_commands.switch import record_home, switching
@@ -30,7 +30,7 @@ from funker.backends.swarm.volumes.keeper import Keeper, needs_keeper
 from funker.backends.swarm.volumes.record import constraint_for, key_of
 from funker.backends.swarm.volumes.survey import Survey
 from funker.migrations.swarm import volumes as migration
-from funker.migrations.swarm.suspensions import convert_counts
+from funker.migrations.swarm.saved_counts import convert_counts
 from funker.progress_log import progress_handler
 from funker.spec import FunctionSpec, canary
 from tests.unit.backends.swarm.fake_swarm import CREATED, FakeSwarm
@@ -484,7 +484,7 @@ def interrupt_move(swarm, spec):
 )
 def test_a_killed_move_gives_each_user_its_count_back(swarm, labels):
     before = interrupt_move(swarm, app() | {"Labels": dict(labels)})
-    assert suspension_of(swarm.spec()).replicas == 2
+    assert saved_count_of(swarm.spec()).replicas == 2
     Swarm(swarm.engine).operations.leftovers.recover("app")
     assert (swarm.spec(), swarm.homes.moves) == (before, [])
 
