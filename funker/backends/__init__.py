@@ -16,6 +16,7 @@ dev_discovery        lets commands find the temporary controller of `funker dev`
 labelled_store       the store of items that each backend provides, and functions' versions
 records              typed records in that store
 store_backend        the kinds of records that all backends keep, and the methods that use them
+saved_count          the record of a replica count that an unfinished change has to restore
 hash_seed            gives a function's sets the same order in each replay
 installation_format  the format number of the stored data
 controller_settings  the table of controller settings and `funker up` options

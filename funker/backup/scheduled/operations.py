@@ -107,8 +107,8 @@ def back_up(
         with destination.writing(str(name)) as file:
             info = write(file)
         size, sha256, summary = info.size, info.sha256, info.summary
-        protected = request.protected.after(summary, name, existing)
-    surplus = retention.expired(existing, name, keep, protected.times)
+        protected = retention.protected_after(request.protected, summary, name, existing)
+    surplus = retention.expired(existing, name, keep, protected)
     removed, retention_error = _remove_unleased(destination, surplus, now=request.started_at)
     return Backup(
         created=name.created,

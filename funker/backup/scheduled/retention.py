@@ -10,13 +10,12 @@ A controller removes only its own archives. Besides its newest ones, it keeps
 from __future__ import annotations
 
 import re
-from collections.abc import Container, Iterable, Iterator, Sequence
-from typing import NamedTuple, Self
-
-from pydantic import BaseModel
+from collections.abc import Iterable, Iterator, Sequence
+from typing import NamedTuple
 
 from funker.backup.archive_format import Summary
 from funker.backup.scheduled.names import ArchiveName
+from funker.backup.scheduled.task import Protected
 
 #: How long the lease of a killed restore lasts.
 LEASE_S = 24 * 3600
@@ -36,35 +35,23 @@ class Lease(NamedTuple):
         return f"restore-of-{self.archive}-until-{self.expires}-{self.id}"
 
 
-class Protected(BaseModel, frozen=True):
-    """The archives with data that no newer one may have, by their times."""
+def protected_after(
+    before: Protected, summary: Summary, new: ArchiveName, existing: Sequence[ArchiveName]
+) -> Protected:
+    """Return what is protected once the archive `new`, which has this summary, is complete."""
+    times = {old.created for old in existing if old.owner == new.owner}
 
-    #: The newest archive that has each volume, by the volume's name.
-    last_saved: dict[str, int] = {}
-    #: The last archives with data that has been given up.
-    given_up: frozenset[int] = frozenset()
+    def last_with(name: str, until: float) -> int:
+        # A volume without an entry may be in any archive, as after an upgrade.
+        return before.last_saved.get(name) or max((at for at in times if at < until), default=0)
 
-    @property
-    def times(self) -> set[int]:
-        return {*self.last_saved.values(), *self.given_up}
-
-    def after(self, summary: Summary, new: ArchiveName, existing: Sequence[ArchiveName]) -> Self:
-        """Return what is protected once the archive `new`, which has this summary, is complete."""
-        times = {old.created for old in existing if old.owner == new.owner}
-
-        def last_with(name: str, before: float) -> int:
-            # A volume without an entry may be in any archive, as after an upgrade.
-            return self.last_saved.get(name) or max((at for at in times if at < before), default=0)
-
-        saved = {*(volume.name for volume in summary.volumes), *summary.given_up_at}
-        last_saved = dict.fromkeys(saved, new.created)
-        last_saved |= {name: last_with(name, new.created) for name in summary.failed}
-        given_up = {
-            created
-            for name, at in summary.given_up_at.items()
-            if (created := last_with(name, at)) < at
-        }
-        return type(self)(last_saved=last_saved, given_up=(self.given_up | given_up) & times)
+    saved = {*(volume.name for volume in summary.volumes), *summary.given_up_at}
+    last_saved = dict.fromkeys(saved, new.created)
+    last_saved |= {name: last_with(name, new.created) for name in summary.failed}
+    given_up = {
+        created for name, at in summary.given_up_at.items() if (created := last_with(name, at)) < at
+    }
+    return Protected(last_saved=last_saved, given_up=(before.given_up | given_up) & times)
 
 
 def leases(file_names: Iterable[str]) -> Iterator[Lease]:
@@ -73,7 +60,7 @@ def leases(file_names: Iterable[str]) -> Iterator[Lease]:
 
 
 def expired(
-    existing: Iterable[ArchiveName], new: ArchiveName, keep: int, protected: Container[int]
+    existing: Iterable[ArchiveName], new: ArchiveName, keep: int, protected: Protected
 ) -> list[ArchiveName]:
     """Return the archives to remove unless they are leased, oldest first.
 
@@ -81,4 +68,5 @@ def expired(
     """
     earlier = sorted(name for name in existing if name.owner == new.owner and name < new)
     surplus = earlier[: max(0, len(earlier) - (keep - 1))]
-    return [name for name in surplus if name.created not in protected]
+    times = {*protected.last_saved.values(), *protected.given_up}
+    return [name for name in surplus if name.created not in times]

@@ -16,8 +16,7 @@ from typing import Literal
 from pydantic import BaseModel, Field
 
 from funker.backup.scheduled.names import OWNER_PATTERN
-from funker.backup.scheduled.retention import Protected
-from funker.backup.scheduled.task import Backup
+from funker.backup.scheduled.task import Backup, Protected
 from funker.protocol.status import HealthReport
 from funker.spec.policies.schedule import Schedule
 

@@ -8,12 +8,20 @@ from collections.abc import Sequence
 from pydantic import BaseModel, ValidationError
 
 from funker.backup.errors import BackupError
-from funker.backup.scheduled.retention import Protected
 
 #: The backup process's module. Without an argument, it only tests the destination.
 BACKUP_MODULE = "funker.backends.backup_worker"
 #: A backup process is stopped after this long.
 BACKUP_TIMEOUT_S = 12 * 3600.0
+
+
+class Protected(BaseModel, frozen=True):
+    """The archives with data that no newer one may have, by their times."""
+
+    #: The newest archive that has each volume, by the volume's name.
+    last_saved: dict[str, int] = {}
+    #: The last archives with data that has been given up.
+    given_up: frozenset[int] = frozenset()
 
 
 class Request(BaseModel, frozen=True):
