@@ -65,9 +65,10 @@ def set_home(
             store.give_up(engine, source)
         if empty:
             store.set_awaits_files(engine, source, value=True)
-        start_commands = [
-            _stop(engine, each) for each in users() if empty and _scales(engine, each)
-        ]
+        stopped = [each for each in users() if empty and _scales(engine, each)]
+        start_commands = [_stop(engine, each) for each in stopped]
+        for name in (each["Spec"]["Name"] for each in stopped):
+            Services(engine).wait_for_surplus(Services(engine).existing(name))
         if left:
             followers = [each for each in users() if _follows(engine, each)]
             with switching(engine, operations, [source], node, followers):
