@@ -14,7 +14,7 @@ import json
 import time
 from base64 import b64decode
 from collections.abc import Callable, Generator, Mapping
-from typing import Any, TypeVar, cast
+from typing import Any, TypeVar
 
 from funker.client import call_encoding, effects, failed_responses, jobs_api
 from funker.client.builtin_request import BuiltinRequest
@@ -22,6 +22,7 @@ from funker.client.caller_settings import max_body, own_service
 from funker.client.caller_warnings import warn_caller
 from funker.client.early_effects import Effect
 from funker.client.transport import pool
+from funker.protocol.attached import ATTACHED
 from funker.protocol.errors import DeadlineExceeded, PayloadTooLarge
 from funker.protocol.key_permissions import JOBS
 from funker.protocol.messages import JSON, Call, Error, Result
@@ -184,7 +185,8 @@ def encoded_content(fields: Mapping[str, Any]) -> tuple[str, bytes]:
     """Return the content type and the body of a `value` with its `types`, or of a `body`."""
     if "value" in fields:
         return with_types(JSON, fields.get("types", "")), json.dumps(fields["value"]).encode()
-    return fields["content_type"], b64decode(fields["body"])
+    body = fields["body"]
+    return fields["content_type"], body if type(body) is bytes else b64decode(body)
 
 
 def build_jobs_call(
@@ -194,12 +196,12 @@ def build_jobs_call(
 
     The call is idempotent: sending the same submission twice creates one job.
     """
-    content_type, body = call_encoding.encode_value(request)
+    attachment = request.attachment()
     limit = max_json_size(max_body())
     call = call_encoding.request(
         JOBS,
-        body,
-        content_type,
+        attachment or call_encoding.encode_value(request)[1],
+        ATTACHED if attachment else request.json_type,
         deadline=deadline,
         idempotent=True,
         service=own_service(),
@@ -217,7 +219,7 @@ def send_jobs_request(
         outcome = pool.ticketed().run(call, _run_routed)
     else:
         outcome = _run_routed(call)
-    return cast("T", call_encoding.decode_result(outcome))
+    return request.result(outcome)
 
 
 def _run_routed(call: Call) -> Result | Error:

@@ -34,6 +34,9 @@ _VERSIONS = {
     # Exclude held jobs from this index. The new version also locks out the job service
     # up to release 0.2.0-2, which would run held jobs and mistake a suspension for a result.
     3: ("DROP INDEX IF EXISTS jobs_later",),
+    # Locks out the job service up to release 0.4.0, which would take the start of a large body for
+    # all of it. Existing rows stay as they are, because a row may still have its whole body.
+    4: (),
 }
 VERSION = max(_VERSIONS)
 

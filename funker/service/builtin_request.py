@@ -8,13 +8,28 @@ from __future__ import annotations
 import contextlib
 import json
 from collections.abc import Mapping
-from typing import Any, ClassVar
+from typing import Annotated, Any, ClassVar
 
+from pydantic import Base64Bytes, WrapValidator
+
+from funker.protocol import attached
 from funker.protocol.errors import ProtocolError
 from funker.protocol.messages import Call
 from funker.protocol.values import decode_value
 from funker.spec.attachments import Value
 from funker.spec.parse.values import SpecError
+
+
+class _Attachment:
+    def __init__(self, data: bytes) -> None:
+        self.data = data
+
+
+#: The type of a request's field `body`, which is either attached or in base64.
+Body = Annotated[
+    Base64Bytes,
+    WrapValidator(lambda body, decode: body.data if type(body) is _Attachment else decode(body)),
+]
 
 
 class Request(Value):
@@ -29,7 +44,11 @@ def read_request[R: Request](
     """Return the request's class and its unvalidated fields. Raises `SpecError`."""
     hint = 'Send {"do": "ls"}, for example.'
     try:
-        fields = decode_value(call.content_type, call.body or b"")
+        if call.content_type == attached.ATTACHED:
+            fields, data = attached.unpack(call.body or b"")
+            fields["body"] = _Attachment(data)
+        else:
+            fields = decode_value(call.content_type, call.body or b"")
     except ProtocolError as error:
         raise SpecError("body", error.message.removeprefix("the result "), hint=hint) from None
     if not isinstance(fields, dict):

@@ -179,14 +179,21 @@ class JobsContext:
         return callback and await self.triggers.full_name(callback, service)
 
     async def find(
-        self, id: str, caller: str, *, or_function: str = "", to_signal: bool = False
+        self,
+        id: str,
+        caller: str,
+        *,
+        or_function: str = "",
+        to_signal: bool = False,
+        with_input: bool = False,
     ) -> Job:
         """Look up a job by ID or idempotency key, among the jobs that the caller may see.
 
         Jobs of the function `or_function` are visible too, and with `to_signal`, so are those that
         the caller has a grant to signal. Idempotency keys can be guessed, so anonymous callers must
         use the ID, and an anonymous job never shadows another job with the same key. Raises
-        `NoSuchJob`, or `SpecError` if the key matches several jobs.
+        `NoSuchJob`, or `SpecError` if the key matches several jobs. For `with_input`, see
+        `Store.get`.
         """
 
         owner = await self.owner(caller)
@@ -208,7 +215,9 @@ class JobsContext:
                 if job in owned or covers(grants, signal_grant(job.function))
             ]
 
-        matches = await visible(lambda store: [job] if (job := store.get(id)) else [])
+        matches = await visible(
+            lambda store: [job] if (job := store.get(id, with_input=with_input)) else []
+        )
         if not matches and caller != ANONYMOUS_OWNER:
             matches = await visible(lambda store: store.with_key(id))
             matches = [job for job in matches if job.caller != ANONYMOUS_OWNER] or matches

@@ -12,7 +12,6 @@ from typing import Annotated, Any
 
 from pydantic import (
     AwareDatetime,
-    Base64Bytes,
     BeforeValidator,
     Field,
     ValidatorFunctionWrapHandler,
@@ -34,9 +33,11 @@ from funker.jobs.queue.callback_allowlist import MAX_URL_LENGTH
 from funker.jobs.queue.concurrency_keys import DEFAULT_CONCURRENCY_LIMIT, MAX_CONCURRENCY_LIMIT
 from funker.jobs.queue.scheduling import schedule_runs
 from funker.jobs.queue.store import FINAL, Job, NewJob, State, Store
+from funker.protocol import attached
 from funker.protocol.errors import FunkerError
 from funker.protocol.key_permissions import ANONYMOUS_OWNER, CALLBACK, CONTROL, FLEET, covers
 from funker.protocol.messages import JSON, Call
+from funker.service.builtin_request import Body
 from funker.spec.parse.values import MAX_TTL_S, MAX_WAIT_S, SpecError, parse_duration
 
 #: Maximum duration of a long poll for a job's result.
@@ -72,7 +73,7 @@ class Submit(JobsRequest):
     do = "submit"
     function: str = Field(min_length=1, max_length=callbacks.MAX_FUNCTION_NAME_LENGTH)
     value: Any = Field(default_factory=dict)
-    body: Base64Bytes | None = None
+    body: Body | None = None
     content_type: str = JSON
     #: The earliest start: either after `delay` seconds, or at the time `at`.
     delay: Annotated[float, _seconds("delay", MAX_WAIT_S)] = 0.0
@@ -245,7 +246,7 @@ class Inspect(SingleJobRequest):
     do = "inspect"
 
     async def handle(self, jobs: JobsContext, call: Call) -> object:
-        job = await jobs.find(self.id, call.caller)
+        job = await jobs.find(self.id, call.caller, with_input=True)
         job_input = serialize.content(job.body, job.content_type)
         http = {"http": json.loads(job.http)} if job.http else {}
         status = jobs.describe(job)
@@ -262,6 +263,8 @@ class Result(SingleJobRequest):
     async def handle(self, jobs: JobsContext, call: Call) -> object:
         job = await jobs.wait_until_finished(self.id, call.caller, self.wait)
         reply = {"id": job.id, "function": job.function, "state": job.state}
+        if job.state == State.DONE and attached.should_reply(call, job.answer or b""):
+            return attached.result(reply | {"content_type": job.answer_type}, job.answer or b"")
         reply |= serialize.result(job)
         if job.state not in FINAL and (reason := jobs.describe(job)["says"]):
             reply["says"] = reason

@@ -79,6 +79,9 @@ jobs = sa.Table(
     sa.Column("is_handled", sa.Boolean, nullable=False, server_default=sa.false()),
     # See `funker.jobs.queue.joint_jobs`. Only earlier releases leave this column at its default.
     sa.Column("is_joint", sa.Boolean, nullable=False, server_default=sa.true()),
+    # The rows of `bodies` with a large input or result. `body` or `answer` then has only its start.
+    sa.Column("body_id", sa.String(32), nullable=False, server_default=""),
+    sa.Column("answer_id", sa.String(32), nullable=False, server_default=""),
 )
 _c = jobs.c
 # Conditions of partial indexes. A database uses such an index only if a query contains exactly the
@@ -222,6 +225,31 @@ _index(
 )
 for _total in (steps.c.step_bytes, steps.c.child_bytes):
     _index(f"steps_by_{_total.name}", steps.c.job, _total, where=_total.is_not(None))
+
+#: See `funker.jobs.db.bodies`.
+bodies = sa.Table(
+    "bodies",
+    metadata,
+    sa.Column("id", sa.String(32), primary_key=True),
+    sa.Column("size", sa.BigInteger, nullable=False),
+    # Until then, the body is kept even if no job refers to it.
+    sa.Column("kept_until", sa.Double, nullable=False),
+)
+chunks = sa.Table(
+    "chunks",
+    metadata,
+    sa.Column("body", sa.String(32), primary_key=True),
+    # The offset of `data` in the body.
+    sa.Column("start", sa.BigInteger, primary_key=True),
+    sa.Column("data", sa.LargeBinary, nullable=False),
+)
+body_references = sa.Table(
+    "body_references",
+    metadata,
+    sa.Column("job", sa.String(32), primary_key=True),
+    sa.Column("body", sa.String(32), primary_key=True),
+    sa.Index("body_references_by_body", "body"),
+)
 
 #: A key-value table for metadata, such as the schema version and each schedule's last run.
 notes = sa.Table(

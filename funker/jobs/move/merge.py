@@ -17,7 +17,16 @@ import sqlalchemy as sa
 
 from funker.jobs.dashboard import sign_in_codes
 from funker.jobs.db.database import Database
-from funker.jobs.db.schema import HAS_IDEMPOTENCY_KEY, IS_DERIVED, jobs, metadata, notes, runners
+from funker.jobs.db.schema import (
+    HAS_IDEMPOTENCY_KEY,
+    IS_DERIVED,
+    bodies,
+    chunks,
+    jobs,
+    metadata,
+    notes,
+    runners,
+)
 from funker.jobs.history import records, replica_store, rollup_store
 from funker.jobs.move.rows import Row, RowReader
 from funker.jobs.queue.store import FINAL, MOVED, State
@@ -39,6 +48,8 @@ SCHEDULE_NOTES = cron.metadata_key("")
 _OWN_NOTES = ("version", "release", "looked")
 #: For tables whose rows are updated, the column that is greater in the newer row.
 _UPDATED_AT = {"receipts": "ended_at", "receipts_routers": "heard_at"}
+#: What a progress message calls the rows of a table.
+_DESCRIPTIONS = {bodies: "large bodies", chunks: "chunks of large bodies"}
 
 #: Receives a message with `{}` for the number of rows so far, and that number.
 OnProgress = Callable[[str, int], None]
@@ -84,7 +95,7 @@ def copy_all(reader: RowReader, destination: Database, on_progress: OnProgress) 
             _add_notes(destination, batch)
     for table in metadata.sorted_tables:
         if table not in (jobs, notes, runners, *_tables_of_jobs()):
-            for batch in batches(table, "rows of the call history"):
+            for batch in batches(table, _DESCRIPTIONS.get(table, "rows of the call history")):
                 _insert(destination, table, batch)
     counts.altered = reader.altered
     return counts

@@ -7,10 +7,11 @@ from functools import partial
 from itertools import islice
 
 from funker.admin.jobs_admin_api import MAX_SEARCHED_JOBS
+from funker.jobs.db.bodies import PREFIX_BYTES
 from funker.jobs.queue.store import Job, State, Store
 
 #: Only this many leading bytes of each input are searched.
-MAX_SEARCHED_BYTES = 2000
+MAX_SEARCHED_BYTES = PREFIX_BYTES
 
 
 def find(

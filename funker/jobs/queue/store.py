@@ -9,6 +9,7 @@ SQLite, the next process takes over all jobs immediately.
 
 from __future__ import annotations
 
+import builtins
 import json
 import secrets
 from collections import Counter
@@ -20,6 +21,7 @@ from typing import Any, NamedTuple
 import sqlalchemy as sa
 
 from funker.client.jobs import FINAL as FINAL_STATES
+from funker.jobs.db import bodies
 from funker.jobs.db.database import Database, distinct_values
 from funker.jobs.db.prepared import Prepared
 from funker.jobs.db.schema import (
@@ -37,13 +39,15 @@ from funker.jobs.db.schema import (
     IS_RUNNING,
     IS_SCHEDULED,
     IS_UNSUPERSEDED,
+    body_references,
     jobs,
     notes,
     runners,
     steps,
 )
+from funker.jobs.db.schema import bodies as body_rows
 from funker.jobs.queue import cancellation, concurrency_keys, parents
-from funker.protocol.errors import Unauthorized
+from funker.protocol.errors import QueueFull, Unauthorized
 from funker.protocol.messages import JSON
 from funker.protocol.retry_policy import BACKOFF_MAX_S
 
@@ -178,6 +182,9 @@ class Job(NamedTuple):
     is_due: bool = False
     is_joint: bool = False
     is_handled: bool = False
+    #: See `funker.jobs.db.bodies`.
+    body_id: str = ""
+    answer_id: str = ""
 
     @property
     def scheduled_at(self) -> int:
@@ -267,8 +274,12 @@ _mark_due = Prepared(
     .returning(_c.function, _c.share)
 )
 _functions_due = Prepared(distinct_values(_c.function, IS_DUE))
+_input_size = sa.case(
+    (_c.body_id == sa.literal_column("''"), sa.func.length(_c.body)),
+    else_=sa.select(body_rows.c.size).where(body_rows.c.id == _c.body_id).scalar_subquery(),
+)
 _select_head = Prepared(
-    sa.select(_c.id, _c.function, sa.func.length(_c.body), *(_c[n] for n in DueJob._fields[3:]))
+    sa.select(_c.id, _c.function, _input_size, *(_c[n] for n in DueJob._fields[3:]))
     .where(IS_DUE, _c.function == sa.bindparam("of_function"))
     .order_by(_c.priority.desc(), _c.due_at)
     .limit(sa.bindparam("limit", type_=sa.Integer))
@@ -310,12 +321,14 @@ class Store(Database):
     ) -> list[str]:
         """Atomically add jobs and write the key-value pairs in `notes`, and return the job IDs.
 
-        A duplicate is skipped, and yields the ID of the existing job.
+        A duplicate is skipped, and yields the ID of the existing job. Jobs whose `body` is the same
+        object, such as those of one event, share its stored copy.
         """
+        stored: dict[int, bodies.Placed] = {}
         with self.transaction():
             for name, value in (notes or {}).items():
                 self.set_metadata(name, value)
-            return [self._add(job, now) for job in new]
+            return [self._add(job, now, stored) for job in new]
 
     def set_metadata(self, name: str, value: str) -> None:
         self.upsert(notes, [{"name": name, "value": value}])
@@ -353,8 +366,9 @@ class Store(Database):
     def begin(self, ids: Sequence[str], now: float, routers: Mapping[str, int]) -> list[Job]:
         """Mark waiting jobs as running and return them. `routers` may receive their calls."""
         values = {"started_at": now, "routers": json.dumps(routers), "owner": self._owner_id}
-        started = {row.id: Job(*row) for row in self.execute(_mark_running, ids=ids, **values)}
-        return [started[id] for id in ids if id in started]
+        with self.transaction():
+            started = {row.id: Job(*row) for row in self.execute(_mark_running, ids=ids, **values)}
+            return [self._whole(started[id]) for id in ids if id in started]
 
     def limit_retry_delays(self, now: float) -> None:
         """Retry jobs immediately if their delay exceeds the maximum backoff.
@@ -417,7 +431,7 @@ class Store(Database):
         """Return those of the given jobs that this process is running."""
         with self.transaction():
             filters = (IS_RUNNING, _c.owner == self._owner_id, _c.id.in_(ids))
-            return self._select(sa.select(*_job_columns).where(*filters))
+            return [*map(self._whole, self._select(sa.select(*_job_columns).where(*filters)))]
 
     def last_ended(self, number: int) -> list[Job]:
         """Return the latest `number` successful or cancelled jobs, and as many failed ones.
@@ -449,10 +463,12 @@ class Store(Database):
 
         Returns False if another process has taken over the job and needs the outcome.
         """
+        answer = bodies.place(ended.answer)
         values = {
             "state": ended.state,
             "failures": ended.failures,
-            "answer": ended.answer,
+            "answer": answer.inline,
+            "answer_id": answer.id,
             "answer_type": ended.answer_type,
             "answer_http": ended.answer_http,
             "error": json.dumps(ended.error) if ended.error else "",
@@ -474,6 +490,11 @@ class Store(Database):
                     connection.execute(sa.select(_c.id).where(*_attempt_is_running), run).first()
                     is None
                 )
+            if job.answer_id:  # the response of an earlier attempt
+                bodies.release(self, body_references.c.body == job.answer_id)
+            if answer.id:
+                bodies.insert(self, answer.id, ended.answer or b"")
+                bodies.refer(self, job.id, answer.id)
             self.add(follow_ups, now)
             concurrency_keys.admit(self, job.function, job.share, now)
             if ended.state in FINAL:
@@ -552,13 +573,15 @@ class Store(Database):
         values = {
             "state": State.WAITING, "due_at": sa.case((is_delayed, _c.due_at), else_=now),
             "is_due": ~(HAS_CONCURRENCY_KEY | is_delayed),
-            "attempt": _c.attempt + 1, "answer_http": "", "is_handled": False,
+            "attempt": _c.attempt + 1, "answer_http": "", "answer_id": "", "is_handled": False,
             "failures": 0, "answer": None, "error": "", "ended_at": None, "expires_at": None,
             "is_paused": False, "awaits": "", "is_superseded": False, "awaits_predecessor": False,
             "patch_checks": sa.case((has_unasked_patch, "{}"), else_=_c.patch_checks),
         }  # fmt: skip
         ended = (_c.id.in_(ids), _c.state.in_(FINAL))
         with self.transaction() as connection:
+            results = sa.select(_c.answer_id).where(*ended)
+            bodies.release(self, body_references.c.body.in_(results))
             connection.execute(steps.delete().where(_of_jobs(*ended), _must_rerun))
             unsuccessful = (steps.c.state == State.DEAD) | steps.c.is_cancelled
             connection.execute(
@@ -576,6 +599,7 @@ class Store(Database):
             for batch in batched(connection.scalars(handled).all(), REMOVE_BATCH_SIZE):  # noqa: B911
                 connection.execute(jobs.update().where(_c.id.in_(batch)).values(is_handled=True))
             connection.execute(steps.delete().where(_of_jobs(*ended)))
+            bodies.release(self, body_references.c.job.in_(sa.select(_c.id).where(*ended)))
             return connection.execute(jobs.delete().where(*ended)).rowcount
 
     def remove_old(self, before: float, *, is_dead: bool = False) -> int:
@@ -626,8 +650,22 @@ class Store(Database):
 
     # Reading
 
-    def get(self, id: str) -> Job | None:
-        return next((Job(*row) for row in self.execute(_select_job, id=id)), None)
+    def get(self, id: str, *, with_input: bool = True) -> Job | None:
+        """Return a job. Without `with_input`, `body` may have only the start of its input."""
+        with self.transaction():
+            rows = self.execute(_select_job, id=id)
+            return self._whole(Job(*rows[0]), with_input=with_input) if rows else None
+
+    def _whole(self, job: Job, *, with_input: bool = True) -> Job:
+        """Return the job with all of its input and result."""
+        if job.body_id and with_input:
+            job = job._replace(body=self._read_body(job.body_id))
+        return job._replace(answer=self._read_body(job.answer_id)) if job.answer_id else job
+
+    def _read_body(self, id: str) -> bytes:
+        if (data := bodies.read(self, id)) is None:
+            raise QueueFull("the job has just been removed or retried", hint="Try again.")
+        return data
 
     def options(self, id: str) -> tuple[NewJob, float] | None:
         """Return a job's options, without its body, and when it was submitted.
@@ -646,16 +684,14 @@ class Store(Database):
 
     def with_key(self, key: str) -> list[Job]:
         """Return the jobs with this idempotency key, of any caller and function."""
-        return self._select(
-            sa.select(*_job_columns)
-            .where(HAS_IDEMPOTENCY_KEY, _c.idempotency_key == key)
-            .limit(100)
-        )
+        query = sa.select(*_job_columns).where(HAS_IDEMPOTENCY_KEY, _c.idempotency_key == key)
+        with self.transaction():
+            return [*map(self._whole, self._select(query.limit(100)))]
 
     def duplicate_of(self, job: NewJob) -> Job | None:
         """Return the stored job that this one duplicates, or None."""
         matches = self._select(_select_duplicate(job).with_only_columns(*_job_columns))
-        return matches[0] if matches else None
+        return self._whole(matches[0]) if matches else None
 
     def replaced_by(self, job: NewJob) -> list[str]:
         """Return the IDs of the jobs that this job's debounce key would cancel."""
@@ -761,9 +797,13 @@ class Store(Database):
         with self.transaction() as connection:
             return [Job(*row) for row in connection.execute(query)]
 
-    def _add(self, job: NewJob, now: float) -> str:
+    def _add(self, job: NewJob, now: float, stored: dict[int, bodies.Placed]) -> str:
+        """`stored` has the large inputs that this transaction has stored, by their identity."""
         due_at = job.due_at or now
+        identity = builtins.id(job.body)
+        body = stored.get(identity) or bodies.place(job.body)
         values = job._asdict() | {
+            "body": body.inline, "body_id": body.id,
             "id": job.id or secrets.token_hex(16), "due_at": due_at,
             "is_due": due_at <= now and not job.share,
             "idempotency_key": job.idempotency_key or None, "size": len(job.body),
@@ -774,6 +814,11 @@ class Store(Database):
             id: str | None = None
             while id is None:  # retry if the conflicting job was deleted in the meantime
                 id = next((row.id for row in self.execute(self._insert, **values)), None)
+                if id and body.id:
+                    if identity not in stored:
+                        bodies.insert(self, body.id, job.body)
+                        stored[identity] = body
+                    bodies.refer(self, id, body.id)
                 if id and job.debounce:
                     self._supersede(job._replace(id=id), now)
                 id = id or connection.execute(_select_duplicate(job)).scalar()

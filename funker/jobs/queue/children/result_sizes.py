@@ -7,6 +7,7 @@ from typing import Any
 
 import sqlalchemy as sa
 
+from funker.jobs.db import bodies
 from funker.jobs.db.database import Database
 from funker.jobs.db.prepared import Prepared
 from funker.jobs.db.schema import jobs, steps
@@ -20,7 +21,7 @@ _select_total = {
     for is_child, total in ((False, steps.c.step_bytes), (True, steps.c.child_bytes))
 }
 _select_result = Prepared(
-    sa.select(jobs.c.answer, jobs.c.answer_type, jobs.c.ended_at).where(
+    sa.select(jobs.c.answer, jobs.c.answer_id, jobs.c.answer_type, jobs.c.ended_at).where(
         jobs.c.id == sa.bindparam("id"), jobs.c.state == "done"
     )
 )
@@ -35,7 +36,9 @@ def child_success(database: Database, id: str, name: str, child: str) -> dict[st
     """Return the new columns of a job's step if its child has succeeded, or else {}."""
     if not (rows := database.execute(_select_result, id=child)):
         return {}
-    answer, answer_type, ended_at = rows[0]
+    answer, answer_id, answer_type, ended_at = rows[0]
+    if answer_id and (answer := bodies.read(database, answer_id)) is None:
+        return {}
     done = {"state": "done", "until": ended_at, "ended_at": ended_at}
     size = total(database, id, of_children=True) + len(answer or b"")
     if size <= MAX_CHILD_RESULT_BYTES:
