@@ -193,6 +193,9 @@ services:
       FUNKER_JOBS_KEEP: ${FUNKER_JOBS_KEEP:-}
       FUNKER_JOBS_KEEP_SIZE: ${FUNKER_JOBS_KEEP_SIZE:-}
       FUNKER_JOBS_KEEP_DEAD: ${FUNKER_JOBS_KEEP_DEAD:-}
+      # The maximum size of a file, and of all files together (docs/guides/files.md).
+      FUNKER_MAX_FILE: ${FUNKER_MAX_FILE:-}
+      FUNKER_FILES_QUOTA: ${FUNKER_FILES_QUOTA:-}
       # 1: accept jobs, but run no jobs and no schedules.
       FUNKER_PAUSED: ${FUNKER_PAUSED:-}
     labels:

@@ -37,6 +37,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from funker import aio
     from funker.client.events import publish
+    from funker.client.files import File
     from funker.client.functions import Function, call, function, stream, submit
     from funker.client.jobs import Job
     from funker.protocol.errors import (
@@ -96,6 +97,7 @@ __all__ = [
     "Cancelled",
     "ChildJob",
     "DeadlineExceeded",
+    "File",
     "Function",
     "FunctionCrashed",
     "FunctionError",
@@ -161,6 +163,7 @@ _MODULES = {
     ),
     "after_fork": "funker_runtime.sdk.hooks",
     "aio": "funker.aio",
+    "File": "funker.client.files",
     "Function": "funker.client.functions",
     "Job": "funker.client.jobs",
     "Request": "funker_runtime.sdk.http",

@@ -266,6 +266,8 @@ _ROWS = (
     ControllerSetting("FUNKER_JOBS_KEEP", unit="duration", default="7d", process="jobs"),
     ControllerSetting("FUNKER_JOBS_KEEP_SIZE", unit="size", default="4g", process="jobs"),
     ControllerSetting("FUNKER_JOBS_KEEP_DEAD", unit="duration", default="90d", process="jobs"),
+    ControllerSetting("FUNKER_MAX_FILE", unit="size", default="10g", process="jobs"),
+    ControllerSetting("FUNKER_FILES_QUOTA", unit="size", default="50g", process="jobs"),
     ControllerSetting("FUNKER_IMAGES_KEEP", unit="duration", only="swarm"),
     ControllerSetting("FUNKER_DOCKER_SOCKET", only="swarm"),
     ControllerSetting("FUNKER_LOG"),

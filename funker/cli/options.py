@@ -83,7 +83,8 @@ Arguments = Annotated[
     typer.Argument(
         metavar="X=VALUE",
         help="Named arguments. A value is parsed as JSON if possible, otherwise sent as a "
-        "string. X=@FILE reads a file.",
+        "string. X=@FILE reads a file, or uploads it for a "
+        "parameter that is a funker.File.",
     ),
 ]
 Data = Annotated[

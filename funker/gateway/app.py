@@ -45,7 +45,7 @@ from funker.gateway.request.function_request import URL_HINT, Request, is_functi
 from funker.gateway.request.routes import GATEWAY_PATHS, Target, host_of, target_of
 from funker.gateway.request.sessions import Sessions
 from funker.gateway.request.tracing import RequestTrace, Tracer
-from funker.gateway.response import streaming
+from funker.gateway.response import files, streaming
 from funker.gateway.response.error_filter import ErrorFilter
 from funker.gateway.response.from_outcome import SHUTDOWN_ERROR, respond, respond_denied
 from funker.gateway.response.intercepts import intercept
@@ -289,6 +289,9 @@ class App:
 
         try:
             try:
+                if (download := files.url_fields(request)) is not None:
+                    await files.send(self._router, request, cycle, download)
+                    return
                 body, body_stream = await self._read_body(request, cycle, count_buffered)
                 call = request.call(body, upload=body_stream is not None)
                 if body_stream is not None and target.function == ASYNC:
@@ -319,6 +322,13 @@ class App:
                     if self._tracer is not None and span is not None:
                         self._tracer.end(span, outcome, http["status"])
                     return
+                if isinstance(outcome, Result) and files.may_have_files(outcome, request):
+                    if (download := files.whole_file(outcome, request)) is not None:
+                        await files.send(self._router, request, cycle, download, outcome.http)
+                        if self._tracer is not None and span is not None:
+                            self._tracer.end(span, outcome, (outcome.http or {}).get("status", 200))
+                        return
+                    outcome = files.with_urls(outcome, request)
             except CallError as error:
                 outcome = Error(**error.fields())
             except asyncio.CancelledError:

@@ -4,6 +4,7 @@ server     entry point: settings, background tasks and graceful shutdown
 api        the built-in functions `funker.jobs` and `funker.async`
 queue      the job queue, with retries, durable steps and callbacks
 triggers   creates jobs for cron schedules and events
+files      stores files: the built-in functions `funker.files` and `funker.download`
 history    the call history: call records and per-minute rollups
 dashboard  the built-in functions behind the dashboard and `funker ls`
 db         the connection to SQLite or PostgreSQL, tables and migrations

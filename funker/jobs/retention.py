@@ -15,6 +15,7 @@ from collections.abc import Mapping
 from typing import NamedTuple, Self
 
 from funker.jobs.db import preview_names
+from funker.jobs.files.requests import delete_expired
 from funker.jobs.history.collector import CallHistory
 from funker.jobs.queue.store import REMOVE_BATCH_SIZE, Store
 from funker.jobs.queue.store_thread import StoreThread
@@ -59,7 +60,7 @@ async def run(store_thread: StoreThread, history: CallHistory, retention: Retent
 
 
 async def sweep(store_thread: StoreThread, retention: Retention, now: float) -> None:
-    """Delete the jobs that exceed the age or size limits. Raises store errors."""
+    """Delete the jobs that exceed the age or size limits, and their files. Raises store errors."""
     size_cutoff = await _size_cutoff(store_thread, retention.done_bytes)
     done_cutoff = max(now - retention.done_s, size_cutoff)
     for is_dead, before in ((False, done_cutoff), (True, now - retention.dead_s)):
@@ -69,6 +70,7 @@ async def sweep(store_thread: StoreThread, retention: Retention, now: float) -> 
 
         while await store_thread.run(remove_batch) == REMOVE_BATCH_SIZE:
             pass
+    await delete_expired(store_thread, now)
     names_cutoff = now - max(retention.done_s, retention.dead_s) - _PREVIEW_NAME_MARGIN_S
     await store_thread.run(lambda store: preview_names.remove_old(store, names_cutoff))
 

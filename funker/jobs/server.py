@@ -13,7 +13,7 @@ FUNKER_CALLBACK_HOSTS   a comma-separated allowlist of hosts for callbacks
 FUNKER_PAUSED           1: accept jobs, but run no jobs and no schedules, and delete nothing, until
                         `funker up --resume`
 
-The retention settings are in `funker.jobs.retention`.
+The retention settings are in `funker.jobs.retention`, and those of files in `files.quota`.
 """
 
 from __future__ import annotations
@@ -46,6 +46,8 @@ from funker.jobs.dashboard.overview import Overview
 from funker.jobs.dashboard.sign_in import handle_sign_in
 from funker.jobs.dashboard.signatures import handle_signatures
 from funker.jobs.db.database import NoStore
+from funker.jobs.files import requests as file_requests
+from funker.jobs.files.quota import Quota
 from funker.jobs.history.collector import CallHistory
 from funker.jobs.history.records import CallHistoryStore
 from funker.jobs.history.replica_store import ReplicaStore
@@ -69,6 +71,8 @@ from funker.protocol.key_permissions import (
     ASYNC,
     CALLBACK,
     DASHBOARD_FUNCTION,
+    DOWNLOAD,
+    FILES,
     JOBS,
     SIGN_IN,
     SIGNATURES,
@@ -154,8 +158,16 @@ async def serve(environ: Mapping[str, str]) -> None:
     dashboard = DashboardContext(
         overview, rollup_store, history, store_thread, router, tickets.outcomes
     )
+    files = file_requests.Files(store_thread, Quota(store, environ))
     functions = [
         tickets.routed,
+        *(
+            BuiltinFunction(name, partial(files.handle, requests), file_requests.SLOTS, limit)
+            for name, requests in (
+                (FILES, file_requests.FILES_REQUESTS),
+                (DOWNLOAD, file_requests.DOWNLOAD_REQUESTS),
+            )
+        ),
         BuiltinFunction(ASYNC, AsyncFunctions(jobs, router), SLOTS, limit),
         BuiltinFunction(
             CALLBACK, callback_sender.CallbackSender(hosts), callback_sender.SLOTS, limit

@@ -28,6 +28,10 @@ JOBS = f"{RESERVED_PREFIX}jobs"
 SIGNAL = f"{RESERVED_PREFIX}signal"
 #: Submits jobs over HTTP. Needs no grant, because a job has only its submitter's permissions.
 ASYNC = f"{RESERVED_PREFIX}async"
+#: Stores and reads files. Any key may call it, because reading a file takes its secret.
+FILES = f"{RESERVED_PREFIX}files"
+#: Reads a file for the holder of a signed URL. Needs no grant.
+DOWNLOAD = f"{RESERVED_PREFIX}download"
 #: Function status for the dashboard and `funker ls`. Any key may call it, because results are
 #: filtered to the functions that the key may call.
 DASHBOARD_FUNCTION = f"{RESERVED_PREFIX}page"
@@ -42,7 +46,16 @@ TRAEFIK = f"{RESERVED_PREFIX}traefik"
 #: Not a function, only a grant: may read `/metrics` of all functions.
 METRICS = f"{RESERVED_PREFIX}metrics"
 #: The built-in functions that the job service provides.
-JOB_SERVICE_FUNCTIONS = (JOBS, ASYNC, DASHBOARD_FUNCTION, SIGN_IN, SIGNATURES, CALLBACK)
+JOB_SERVICE_FUNCTIONS = (
+    JOBS,
+    ASYNC,
+    FILES,
+    DOWNLOAD,
+    DASHBOARD_FUNCTION,
+    SIGN_IN,
+    SIGNATURES,
+    CALLBACK,
+)
 #: The owner of jobs that were submitted over HTTP without a token.
 ANONYMOUS_OWNER = f"{RESERVED_PREFIX}anybody"
 #: The default call grants of a function, which also apply to its jobs.

@@ -11,6 +11,7 @@ or with one tag if all are the same. So the types of a table don't grow with its
 
 from __future__ import annotations
 
+import importlib
 import itertools
 import json
 from collections import defaultdict
@@ -84,7 +85,9 @@ class Splitter:
                 return self.split(value, depth, position, is_typed=False)
         if isinstance(value, int | float):  # a subclass
             return self.split(float(value) if isinstance(value, float) else int(value))
-        if isinstance(value, Mapping):
+        if hasattr(type(value), "__funker_file__"):
+            tag, value = "file", value.reference()
+        elif isinstance(value, Mapping):
             tag = tag or ("" if all(type(key) is str for key in value) else "dict")
         elif isinstance(value, tuple | set | frozenset):
             tag = next(name for name, cls in _COLLECTIONS.items() if isinstance(value, cls))
@@ -151,6 +154,8 @@ def join(value: Any, types: Types, classes: Mapping[str, Any] = _COLLECTIONS) ->
                 load_key(name, depth) if tag == "dict" else name: load(item, depth, next(positions))
                 for name, item in node.items()
             }
+            if tag == "file":  # by name, because that module imports this one
+                return importlib.import_module("funker.client.files").File._restore(members)
             return members if tag in ("", "dict") else classes[tag](members)
         items = [load(item, depth, next(positions)) for item in node]
         # Models travel as objects, which a set can't contain.

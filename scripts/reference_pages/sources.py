@@ -26,7 +26,7 @@ VARIABLES: dict[str, tuple[str, ...]] = {
         "funker.gateway.api.openfaas",
         "funker.gateway.api.metrics",
     ),
-    "Jobs": ("funker.jobs.server", "funker.jobs.retention"),
+    "Jobs": ("funker.jobs.server", "funker.jobs.retention", "funker.jobs.files.quota"),
     "Reconciler": (
         "funker.reconciler.api.fleet_function",
         "funker.reconciler.router_link",

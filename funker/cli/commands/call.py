@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
 import typer
 
 from funker.backends.release_check import router_release
-from funker.cli import options, output, router_address
+from funker.cli import call_files, options, output, router_address
 from funker.cli.call_body import (
     EMPTY_PAYLOAD,
     Payload,
@@ -35,9 +35,10 @@ from funker.cli.output import Format, as_data
 from funker.cli.session import Session
 from funker.cli.views import results
 from funker.protocol.errors import CallError
-from funker.protocol.key_permissions import is_reserved
+from funker.protocol.key_permissions import FILES, is_reserved
 
 if TYPE_CHECKING:
+    from funker.client.file_transfer import Run
     from funker.client.transport.base import Transport
     from funker.protocol.messages import Call
 
@@ -104,6 +105,9 @@ def call(
     from funker.spec.parse.values import parse_duration
 
     output_format = options.resolve_format(format, json, default=Format.TABLE)
+    connect = files_connector(ctx.obj, router)
+    if arguments and address is None:
+        arguments = call_files.with_uploads(arguments, name, connect)
     request_body = payload(arguments or [], data, content_type)
     durations = options.without_none(timeout=timeout, deadline=deadline)
     limits = {flag: parse_duration(text, field=flag) for flag, text in durations.items()}
@@ -130,7 +134,7 @@ def call(
             if verbose:
                 replica = response.replica or "a replica"
                 output.note(f"call {call_message.id} of {full_name}, served by {replica}")
-            if result is not None:
+            if result and not call_files.print_if_file(result.body or b"", output_format, connect):
                 results.print_result(result.body or b"", result.content_type, output_format)
             results.check_status(response, full_name)
             return
@@ -196,6 +200,15 @@ def transport(
         yield direct, name
     finally:
         direct.close()
+
+
+def files_connector(session: Session, router: str | None) -> call_files.Connect:
+    @contextlib.contextmanager
+    def connect() -> Iterator[Run]:
+        with transport(session, FILES, None, router) as (connection, _):
+            yield connection.run
+
+    return connect
 
 
 def payload(arguments: list[str], data: str | None, content_type: str | None) -> Payload:

@@ -78,6 +78,16 @@ def threads() -> ThreadPoolExecutor:
     )
 
 
+def chunk_threads() -> ThreadPoolExecutor:
+    """Return the pool for the chunks of files. All `threads` may be waiting for such chunks."""
+    from concurrent.futures import ThreadPoolExecutor
+
+    return _get_or_create(
+        ("chunk threads",),
+        lambda: ThreadPoolExecutor(max_workers=16, thread_name_prefix="funker-chunk"),
+    )
+
+
 def _get_or_create(key: tuple[object, ...], factory: Callable[[], T]) -> T:
     key = (os.getpid(), *key)
     with _lock:

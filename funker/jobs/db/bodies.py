@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Iterable
+from itertools import batched
 from typing import NamedTuple
 
 import sqlalchemy as sa
@@ -17,11 +18,14 @@ import sqlalchemy as sa
 from funker.jobs.db.database import Database
 from funker.jobs.db.prepared import Prepared
 from funker.jobs.db.schema import bodies, body_references, chunks
+from funker.protocol import file_references
 
 #: Up to this size, rewriting a body with its job's row costs less than three further rows.
 MAX_INLINE_BYTES = 8 * 1024
 #: How much of a larger body also stays in its job's row, for previews and searches.
 PREFIX_BYTES = 2000
+#: Maximum number of handles in one query.
+_BATCH_SIZE = 1000
 
 IS_UNREFERENCED = ~sa.exists().where(body_references.c.body == bodies.c.id)
 
@@ -55,13 +59,28 @@ def refer(database: Database, job: str, id: str) -> None:
     database.execute(_insert_reference, job=job, body=id)
 
 
+def refer_to_files(database: Database, job: str, body: bytes | None) -> None:
+    """Keep the files in an input or a result as long as the job. Ignores those that are gone."""
+    if not body or file_references.MARKER not in body:
+        return
+    with database.transaction() as connection:
+        for handles in batched(file_references.handles_in(body), _BATCH_SIZE):  # noqa: B911
+            found = sa.select(bodies.c.id).where(bodies.c.handle.in_(handles))
+            ids = connection.scalars(found.with_for_update(read=True))
+            if rows := [{"job": job, "body": id} for id in ids]:
+                connection.execute(database.insert(body_references).on_conflict_do_nothing(), rows)
+
+
 def read(database: Database, id: str) -> bytes | None:
     """Return an input or a result, or None if another process has just deleted it."""
     return next((row.data for row in database.execute(_select_data, id=id)), None)
 
 
 def release(database: Database, *conditions: sa.ColumnElement[bool]) -> None:
-    """Delete these references, and the inputs and results that no job needs any more."""
+    """Delete these references, and the inputs and results that no job needs any more.
+
+    Files can be large, so `funker.jobs.files.rows` deletes them later, in several transactions.
+    """
     with database.transaction() as connection:
         delete = body_references.delete().where(*conditions).returning(body_references.c.body)
         _delete_unreferenced(connection, {*connection.scalars(delete)})

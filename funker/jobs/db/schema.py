@@ -234,7 +234,14 @@ bodies = sa.Table(
     sa.Column("size", sa.BigInteger, nullable=False),
     # Until then, the body is kept even if no job refers to it.
     sa.Column("kept_until", sa.Double, nullable=False),
+    # The other columns are those of a file. See `funker.jobs.files.rows`.
+    sa.Column("received", sa.BigInteger, nullable=False, server_default="0"),
+    sa.Column("handle", sa.String(32)),
+    sa.Column("secret", sa.String(32)),
+    sa.Column("name", sa.Text),
+    sa.Column("content_type", sa.Text),
 )
+_index("bodies_by_handle", bodies.c.handle, where=bodies.c.handle.is_not(None))
 chunks = sa.Table(
     "chunks",
     metadata,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sqlalchemy as sa
 
+from funker.jobs.db import bodies
 from funker.jobs.db.database import Database
 from funker.jobs.db.prepared import Prepared
 from funker.jobs.db.schema import HAS_CHILD, IS_SCHEDULED, IS_UNSEEN, jobs, steps
@@ -59,6 +60,7 @@ def _end_step(database: Database, id: str, name: str, child: str, now: float) ->
     columns = success or {"until": now}
     if not (updated := database.execute(_update_step, of_job=id, of_name=name, **columns)):
         return
+    bodies.refer_to_files(database, id, success.get("answer"))
     if parent.state != "waiting":
         return
     group = updated[0].wait_group

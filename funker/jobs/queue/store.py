@@ -495,6 +495,7 @@ class Store(Database):
             if answer.id:
                 bodies.insert(self, answer.id, ended.answer or b"")
                 bodies.refer(self, job.id, answer.id)
+            bodies.refer_to_files(self, job.id, ended.answer)
             self.add(follow_ups, now)
             concurrency_keys.admit(self, job.function, job.share, now)
             if ended.state in FINAL:
@@ -819,6 +820,8 @@ class Store(Database):
                         bodies.insert(self, body.id, job.body)
                         stored[identity] = body
                     bodies.refer(self, id, body.id)
+                if id:
+                    bodies.refer_to_files(self, id, job.body)
                 if id and job.debounce:
                     self._supersede(job._replace(id=id), now)
                 id = id or connection.execute(_select_duplicate(job)).scalar()

@@ -32,6 +32,8 @@ from funker.protocol.key_permissions import (
     ASYNC,
     CALLBACK,
     DASHBOARD_FUNCTION,
+    DOWNLOAD,
+    FILES,
     FLEET,
     JOBS,
     METRICS,
@@ -115,7 +117,7 @@ class Access:
         for owner, credential in self._credentials.items():
             self._tokens.setdefault(credential, self._keys[owner])
         self._tokens[PUBLIC_PATH_CREDENTIAL] = Key("", "", call=tuple(partly_public))
-        self._anonymous = Key("", "", call=(*public, ASYNC, SIGN_IN, SIGNATURES))
+        self._anonymous = Key("", "", call=(*public, ASYNC, DOWNLOAD, SIGN_IN, SIGNATURES))
         self._open_functions = {*public, *partly_public}
         self._names = {ANONYMOUS_OWNER: [self._anonymous]}
         for key in keys:
@@ -248,7 +250,10 @@ class Access:
         if canary_key is not None and canary_key.may_call(function):
             return None
         is_anonymous = key is self._anonymous or credential == PUBLIC_PATH_CREDENTIAL
-        if function == DASHBOARD_FUNCTION and key is not None and not is_anonymous:
+        is_for_any_key = function == DASHBOARD_FUNCTION or (
+            function == FILES and not is_for_metrics
+        )
+        if is_for_any_key and key is not None and not is_anonymous:
             return None
         is_static = peer[:FINGERPRINT_BYTES] in self._static_keys and not is_job
         is_known = self._has_all_keys and (key is not None or not credential or self.has_all_tokens)

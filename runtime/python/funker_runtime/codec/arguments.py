@@ -34,7 +34,11 @@ def query_beside(
     call: Mapping[str, Any], body: bytes, parameters: Parameters
 ) -> list[tuple[str, str]]:
     """Return the fields of the query, unless `decode_body` has used them. Raises `BadBody`."""
-    if not ((http := call.get("http")) and http["query"] and (body or parameters.files)):
+    if not (
+        (http := call.get("http"))
+        and http["query"]
+        and (body or parameters.files or "spooled" in call)
+    ):
         return []
     from funker.protocol.arguments import form_fields
 
@@ -65,6 +69,8 @@ def decode_body(call: Mapping[str, Any], body: bytes, parameters: Parameters) ->
 
 def _decode_body(call: Mapping[str, Any], body: bytes, parameters: Parameters) -> Any:
     body_type = media_type(call["content_type"])
+    if "spooled" in call:
+        return _from_spooled(call, body_type, parameters)
     if parameters.files:
         return _as_file(call, body, body_type, parameters)
     http = call.get("http")
@@ -102,7 +108,26 @@ def _decode_body(call: Mapping[str, Any], body: bytes, parameters: Parameters) -
             return body.decode("utf-8-sig")
         except UnicodeDecodeError:
             raise ValueError("the body isn't UTF-8, but the handler takes text") from None
+    if parameters.first in parameters.stored_files:
+        from funker_runtime.codec import multipart
+
+        file = multipart.File(body)
+        file.name = ""
+        file.content_type = call["content_type"]
+        return file
     return body
+
+
+def _from_spooled(call: Mapping[str, Any], body_type: str, parameters: Parameters) -> Any:
+    """Decode a body that `large_uploads` has received: a form, or the content of one file."""
+    from funker_runtime.codec import multipart
+
+    body = call["spooled"]
+    if body_type == MULTIPART and (fields := multipart.read(call, body, parameters)) is not None:
+        return fields
+    if parameters.first not in parameters.stored_files:
+        raise ValueError(f"send the file as a form's field {min(parameters.stored_files)!r}")
+    return body.file(0, body.size, "", call["content_type"])
 
 
 def _is_empty_argument(

@@ -5,12 +5,15 @@ from __future__ import annotations
 import io
 from collections.abc import Iterator, Mapping
 from email.parser import HeaderParser
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from funker.protocol import values
 from funker.protocol.arguments import group_by_name, json_or_text
 from funker.protocol.messages import BYTES
 from funker_runtime.codec.parameters import Parameters
+
+if TYPE_CHECKING:
+    from funker_runtime.codec.large_uploads import SpooledBody
 
 #: Stands for a file input in which the user selected no file.
 _NO_FILE_SELECTED = object()
@@ -45,16 +48,18 @@ def as_file(value: Any) -> io.BytesIO | None:
     return io.BytesIO(value.encode() if isinstance(value, str) else values.split(value)[0])
 
 
-def read(call: Mapping[str, Any], body: bytes, parameters: Parameters) -> dict[str, Any] | None:
+def read(
+    call: Mapping[str, Any], body: bytes | SpooledBody, parameters: Parameters
+) -> dict[str, Any] | None:
     """Return a form's fields as keyword arguments, or None if the handler takes the whole body.
 
     Raises `ValueError` for a truncated form, and for names or fields that aren't UTF-8.
     """
     boundary = HeaderParser().parsestr(f"content-type: {call['content_type']}").get_boundary()
     delimiter = f"--{boundary}".encode()
-    if not boundary or delimiter not in body:
+    if not boundary or body.find(delimiter) < 0:
         return None
-    fields = [*_fields(body, delimiter)]
+    fields = [*_fields(body, delimiter, parameters)]
     if not parameters.accepts_fields({name for name, _ in fields}):
         return None
     fields = [field for field in fields if field[1] is not _NO_FILE_SELECTED]
@@ -62,14 +67,16 @@ def read(call: Mapping[str, Any], body: bytes, parameters: Parameters) -> dict[s
         return parameters.from_fields(fields)
     # The form of a tool call, in which the gateway has encoded all other arguments as JSON.
     return group_by_name(
-        (name, data if isinstance(data, File) else json_or_text(data, parameters.max_safe_integer))
+        (name, json_or_text(data, parameters.max_safe_integer) if isinstance(data, str) else data)
         for name, data in fields
     )
 
 
-def _fields(body: bytes, delimiter: bytes) -> Iterator[tuple[str, Any]]:
-    offset = body.index(delimiter) + len(delimiter)
-    while not body.startswith(b"--", offset):
+def _fields(
+    body: bytes | SpooledBody, delimiter: bytes, parameters: Parameters
+) -> Iterator[tuple[str, Any]]:
+    offset = body.find(delimiter) + len(delimiter)
+    while body[offset : offset + 2] != b"--":
         start = body.find(b"\r\n\r\n", offset) + 4
         end = body.find(b"\r\n" + delimiter, start)
         if start < 4 or end < 0:
@@ -83,13 +90,16 @@ def _fields(body: bytes, delimiter: bytes) -> Iterator[tuple[str, Any]]:
             elif not file_name and end == start:
                 yield name, _NO_FILE_SELECTED
             else:
-                file = File(body[start:end])
-                file.name = file_name.replace(
-                    "%22", '"'
-                )  # browsers and curl escape quotes this way
-                file.content_type = headers.get("content-type", BYTES)
-                file.start = start
-                yield name, file
+                file_name = file_name.replace("%22", '"')  # as browsers and curl escape quotes
+                content_type = headers.get("content-type", BYTES)
+                if isinstance(body, bytes) or name not in parameters.stored_files:
+                    file = File(body[start:end])
+                    file.name = file_name
+                    file.content_type = content_type
+                    file.start = start
+                    yield name, file
+                else:
+                    yield name, body.file(start, end, file_name, content_type)
         except UnicodeDecodeError:
             raise ValueError("the form's field names and text values must be UTF-8") from None
         offset = end + 2 + len(delimiter)

@@ -43,6 +43,8 @@ class Parameters:
     is_decorated = False
     #: The parameters that are annotated as files. The first one receives a raw body.
     files: tuple[str, ...] = ()
+    #: The parameters that are annotated as `funker.File`, or as a collection of such files.
+    stored_files: Collection[str] = ()
     #: The largest integer that the handler's language represents exactly, or None if unlimited.
     max_safe_integer: int | None = None
 
@@ -72,6 +74,7 @@ class Parameters:
                 for name in body_names
                 if (plain := annotations.plain_type(types.get(name)))
             }
+            self.stored_files = {name for name, plain in self.plain_types.items() if plain.is_file}
             self.files = tuple(name for name in body_names if annotations.is_file(types.get(name)))
 
     @property

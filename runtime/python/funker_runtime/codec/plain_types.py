@@ -11,6 +11,7 @@ _BOOLEANS = {
     **dict.fromkeys(("1", "on", "t", "true", "y", "yes"), True),
     **dict.fromkeys(("0", "off", "f", "false", "n", "no"), False),
 }
+FILE = "funker.client.files.File"
 #: The scalar types by their full name, each with what an error says that an argument must be.
 SCALARS = {
     "builtins.bool": "true or false (or 1, 0, yes, no, on, off)",
@@ -24,6 +25,7 @@ SCALARS = {
     "datetime.datetime": "a time, such as 2030-12-31T09:30:00Z",
     "datetime.time": "a time of day, such as 09:30",
     "datetime.timedelta": "a duration, such as P1DT30M",
+    FILE: "a file",
 }
 COLLECTIONS = (list, tuple, set, frozenset)
 
@@ -38,6 +40,11 @@ class PlainType(NamedTuple):
     is_optional: bool = False
     #: The type of each item of a tuple with a fixed length.
     positions: tuple[PlainType | None, ...] = ()
+
+    @property
+    def is_file(self) -> bool:
+        """Whether this is `funker.File`, or a collection of such files."""
+        return hasattr((self.items or self).cls, "__funker_file__")
 
     def convert(self, name: str, value: Any) -> Any:
         """Return the argument `name`. Raises `InvalidArguments`, which quotes no value."""
@@ -78,6 +85,10 @@ def _converted(plain: PlainType | None, name: str, value: Any) -> Any:
 
 def _scalar(cls: type, value: Any) -> Any:
     """Convert a value by way of its text, so that every source has the same rules."""
+    if hasattr(cls, "__funker_file__"):
+        from funker_runtime.codec.data_urls import decode_data_url
+
+        return cls._convert(decode_data_url(value) if isinstance(value, str) else value)  # type: ignore[attr-defined]
     if cls is bytes and isinstance(value, bytes | bytearray):
         return value if isinstance(value, bytes) else bytes(value)  # a file keeps its name
     text = _text(value)

@@ -131,9 +131,7 @@ def invoke(handler: Handler, call: Mapping[str, Any], body: bytes) -> EncodedRes
     if call["content_type"] != JSON:
         call = _without_parameters(call)
     if "source" in call and not _reads_stream(handler, call):
-        from funker_runtime.codec import request_stream
-
-        call, body = request_stream.read_all(call)
+        call, body = _receive_body(handler, call)
     job = call_context.begin(call)
     try:
         if isinstance(handler, RawHandler):
@@ -159,9 +157,7 @@ async def invoke_async(handler: Handler, call: Mapping[str, Any], body: bytes) -
     if "source" in call and not _reads_stream(handler, call):
         import asyncio
 
-        from funker_runtime.codec import request_stream
-
-        call, body = await asyncio.to_thread(request_stream.read_all, call)
+        call, body = await asyncio.to_thread(_receive_body, handler, call)
     job = call_context.begin(call)
     try:
         if isinstance(handler, RawHandler):
@@ -174,6 +170,19 @@ async def invoke_async(handler: Handler, call: Mapping[str, Any], body: bytes) -
             raise
         return paused
     return _end_job(job) or result
+
+
+def _receive_body(handler: Handler, call: Mapping[str, Any]) -> tuple[dict[str, Any], bytes]:
+    """Read a streamed body into memory, or for a handler with a `funker.File` to the disk."""
+    from funker_runtime.codec import request_stream
+
+    function = handler.function if isinstance(handler, CallableHandler) else handler
+    if isinstance(function, RawHandler) or not parameters_of(function).stored_files:
+        return request_stream.read_all(call)
+    from funker_runtime.codec.large_uploads import SpooledBody
+
+    rest = {name: value for name, value in call.items() if name != "source"}
+    return rest | {"spooled": SpooledBody(call)}, b""
 
 
 def _without_parameters(call: Mapping[str, Any]) -> Mapping[str, Any]:

@@ -149,6 +149,8 @@ class _Type:
 
 def _with_standard_types(fields: Any, value: Any) -> Any:
     """Return pydantic's JSON `fields`, with the standard types of `value` outside of its models."""
+    if hasattr(type(value), "__funker_file__") and fields == value.reference():
+        return value
     if isinstance(value, dict | list | tuple | set | frozenset):
         is_dict = isinstance(value, dict)
         if not isinstance(fields, dict if is_dict else list) or len(fields) != len(value):
