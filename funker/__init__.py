@@ -39,6 +39,7 @@ if TYPE_CHECKING:
     from funker.client.events import publish
     from funker.client.files import File
     from funker.client.functions import Function, call, function, stream, submit
+    from funker.client.groups import Group
     from funker.client.jobs import Job
     from funker.protocol.errors import (
         AmbiguousFunction,
@@ -104,6 +105,7 @@ __all__ = [
     "FunctionNotFound",
     "FunctionTimeout",
     "FunkerError",
+    "Group",
     "InitFailed",
     "Job",
     "PayloadTooLarge",
@@ -165,6 +167,7 @@ _MODULES = {
     "aio": "funker.aio",
     "File": "funker.client.files",
     "Function": "funker.client.functions",
+    "Group": "funker.client.groups",
     "Job": "funker.client.jobs",
     "Request": "funker_runtime.sdk.http",
     "Response": "funker.protocol.response",

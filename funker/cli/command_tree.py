@@ -52,6 +52,7 @@ COMMAND_GROUPS = {
     },
     "Jobs and events": {
         "submit": "jobs.group:submit",
+        "map": "jobs.map:map_inputs",
         "publish": "jobs.group:publish",
         "jobs": "jobs.steps:app",
     },
@@ -87,7 +88,7 @@ FOR_ANY_RELEASE = frozenset(
     | {"ls", "inspect", "logs", "calls", "top", "nodes", "versions", "diff"}
     | {"jobs ls", "jobs inspect", "jobs result", "jobs steps"}
     | {"secret ls", "keys ls", "keys shared", "volume ls"}
-    | {"call", "submit", "publish"}
+    | {"call", "submit", "map", "publish"}
     | {"up", "down", "backup", "restore", "rebuild", "keys init"}
 )
 

@@ -4,19 +4,21 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable
-from typing import Any
+from typing import Any, Literal
 
 from funker.client.call_context import parent, traceparent
 from funker.client.caller_settings import max_body
 from funker.protocol import values
 from funker.protocol.defaults import QUEUE_ALLOWANCE_S
-from funker.protocol.errors import PayloadTooLarge, Unauthorized
+from funker.protocol.errors import CallError, PayloadTooLarge, Unauthorized
 from funker.protocol.messages import BYTES, JSON, Call, Error, Result
 from funker.protocol.type_parameter import with_types
 from funker.util import fast_json
 
 #: Sentinel for a call that passes keyword arguments instead of a positional value.
 NOTHING = object()
+#: Whether a failure among many results is raised, or takes the place of its result.
+Errors = Literal["raise", "return"]
 
 
 #: Cap on durations (about 30,000 years), because numbers in messages must stay below 2**53 ms.
@@ -94,6 +96,22 @@ def decode_result(outcome: Result | Error, function: str = "") -> Any:
 
         raise error_of(result, function)
     return values.decode_value(result.content_type, result.body or b"")
+
+
+def value_or_error(errors: Errors) -> Callable[..., Any]:
+    """Return a function that calls its first argument with the others, and heeds `errors`."""
+    if errors not in ("raise", "return"):
+        raise ValueError(f'errors={errors!r} is neither "raise" nor "return"')
+
+    def get(decode: Callable[..., Any], *arguments: Any) -> Any:
+        try:
+            return decode(*arguments)
+        except CallError as error:
+            if errors == "raise":
+                raise
+            return error
+
+    return get
 
 
 def encode_arguments(value: Any, *, allows_excluded: bool = False) -> tuple[str, bytes]:

@@ -130,6 +130,11 @@ async def request_async(describe: Describe, send: Send[Awaitable[T]]) -> T:
     return cast("T", _reply_of(await run_async(describe, send_for_result)))
 
 
+def is_recording() -> bool:
+    """Whether the current code is a job's, and outside of its steps."""
+    return _recording_job() is not None
+
+
 def refuse_in_workflow(action: str, reason: str) -> None:
     """Note an effect that can't be recorded. It fails the job if that is or becomes a workflow."""
     if (job := _recording_job()) is not None:

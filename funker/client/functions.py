@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 import collections
+import importlib
 import threading
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, cast
 
 from funker.client import effects
 from funker.client.call_encoding import (
     NOTHING,
+    Errors,
     decode_result,
     encode_arguments,
     has_failed,
     request,
+    value_or_error,
 )
 from funker.client.caller_settings import max_body, name_in_environment, own_service
 from funker.client.caller_warnings import warn_caller
@@ -25,6 +28,7 @@ if TYPE_CHECKING:
     from datetime import datetime
 
     from funker.client.builtin_request import BuiltinRequest
+    from funker.client.groups import Group
     from funker.client.jobs import Job
     from funker.client.jobs_api import Submitted
     from funker.client.transport.stream import Stream
@@ -135,6 +139,16 @@ class Function(NamedTuple):
         """Call the function in the background, as a job. Returns when the job is stored."""
         return self.later().submit(value, **kwargs)
 
+    def submit_many(self, values: Iterable[Any], /) -> Group:
+        """Submit a job for each value, and return them as a `Group` once all are stored.
+
+            add.submit_many({"x": x, "y": 1} for x in range(1000)).results()
+
+        A mapping is passed as keyword arguments, and any other value as the only argument. In a
+        job, they are its children, and waiting for them suspends it. To set options, use `later`.
+        """
+        return self.later().submit_many(values)
+
     def later(
         self,
         *,
@@ -176,7 +190,12 @@ class Function(NamedTuple):
         return Submission(self, options)
 
     def map(
-        self, values: Iterable[Any], /, *, concurrency: int = DEFAULT_MAP_CONCURRENCY
+        self,
+        values: Iterable[Any],
+        /,
+        *,
+        concurrency: int = DEFAULT_MAP_CONCURRENCY,
+        errors: Errors = "raise",
     ) -> Iterator[Any]:
         """Call the function for each value, and yield the results in input order.
 
@@ -184,7 +203,9 @@ class Function(NamedTuple):
 
         Runs up to `concurrency` calls at a time. A mapping is passed as keyword arguments, and any
         other value as the only argument. The first error is raised, and cancels all running calls.
+        With `errors="return"`, a failed call's `CallError` takes the place of its result instead.
         """
+        get = value_or_error(errors)
         cancel = threading.Event()
         pending: collections.deque[effects.Started] = collections.deque()
         running: set[effects.Started] = set()
@@ -194,14 +215,14 @@ class Function(NamedTuple):
                 running.add(pending[-1])
                 if len(running) >= concurrency:
                     running.remove(ended := effects.first_ended(running))
-                    if has_failed(ended.outcome()):
+                    if has_failed(ended.outcome()) and errors == "raise":
                         break  # raised below, after the results that precede it
                 if len(pending) >= MAP_LEAD * concurrency:
                     running.discard(pending[0])
                 while pending and pending[0] not in running:
-                    yield decode_result(pending.popleft().outcome(), self.name)
+                    yield get(decode_result, pending.popleft().outcome(), self.name)
             while pending:
-                yield decode_result(pending.popleft().outcome(), self.name)
+                yield get(decode_result, pending.popleft().outcome(), self.name)
         finally:
             cancel.set()
 
@@ -339,6 +360,17 @@ class Submission(NamedTuple):
             return jobs.send_jobs_request(self._with_key(key)._request(value, kwargs))
 
         return jobs.submitted(effects.request(describe, send))
+
+    def submit_many(self, values: Iterable[Any], /) -> Group:
+        """See `Function.submit_many`. The `idempotency_key` is that of the whole group."""
+        from funker.client import groups, jobs  # only needed here
+
+        if effects.is_recording():  # by name, because that module imports this one
+            child_groups = importlib.import_module("funker_runtime.sdk.child_groups")
+            return cast("Group", child_groups.start(self, values))
+        # All files are uploaded before the first job is stored, so a bad value submits nothing.
+        requests = [self._request(value, {}) for value in values]
+        return groups.submit(requests, jobs.send_jobs_request)
 
     def _with_key(self, key: str) -> Submission:
         """Return the submission with this idempotency key, unless it has one of its own."""

@@ -36,7 +36,8 @@ _VERSIONS = {
     3: ("DROP INDEX IF EXISTS jobs_later",),
     # Locks out the job service up to release 0.4.0, which would take the start of a large body for
     # all of it. Existing rows stay as they are, because a row may still have its whole body.
-    4: (),
+    # These indexes get a column for groups.
+    4: ("DROP INDEX IF EXISTS jobs_by_state", "DROP INDEX IF EXISTS jobs_by_function"),
 }
 VERSION = max(_VERSIONS)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable
 
-from celery import Celery, chain  # type: ignore[import-not-found]
+from celery import Celery, chain, group  # type: ignore[import-not-found]
 
 from benchmarks.rivals.apps.client import RESULT_TIMEOUT_S, STEPS, serve
 
@@ -28,5 +28,9 @@ def submit_workflow(value: int) -> Callable[[], object]:
     return lambda: result.get(timeout=RESULT_TIMEOUT_S)
 
 
+def run_group(values: range) -> object:
+    return group(increment.s(value) for value in values).delay().get()
+
+
 if __name__ == "__main__":
-    serve(job=submit_job, workflow=submit_workflow)
+    serve(job=submit_job, workflow=submit_workflow, group=run_group)

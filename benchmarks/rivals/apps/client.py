@@ -3,6 +3,8 @@
 jobs SECONDS        each of four threads submits a batch of jobs, fetches their results, and
                     repeats that; prints jobs per second
 workflows SECONDS   runs workflows, one at a time; prints the median in milliseconds
+group COUNT         submits that many jobs as one group, and fetches all results; prints jobs per
+                    second
 
 The second number is the 99th percentile of the milliseconds from a submission to its result.
 A job adds 1 to its input, and so does each step of a workflow. A wrong result ends the process.
@@ -26,7 +28,7 @@ RESULT_TIMEOUT_S = 60
 Submit = Callable[[int], Callable[[], object]]
 
 
-def serve(*, job: Submit | None = None, workflow: Submit | None = None) -> None:
+def serve(*, job: Submit | None = None, workflow: Submit | None = None, group: Callable[[range], object] | None = None) -> None:
     # The threads last for all turns, because some clients have a connection for each thread.
     with ThreadPoolExecutor(THREADS) as threads:
         for line in sys.stdin:
@@ -34,6 +36,12 @@ def serve(*, job: Submit | None = None, workflow: Submit | None = None) -> None:
             if load == "jobs":
                 assert job is not None
                 print(*run_jobs(job, float(seconds), threads), flush=True)
+            elif load == "group":
+                assert group is not None
+                started = time.perf_counter()
+                if group(range(count := int(seconds))) != [*range(1, count + 1)]:
+                    raise RuntimeError("the group has wrong results")
+                print(1000 * count / _ms_since(started), _ms_since(started), flush=True)
             else:
                 assert workflow is not None
                 print(*run_workflows(workflow, float(seconds)), flush=True)

@@ -14,5 +14,9 @@ def submit(value: int) -> Callable[[], object]:
     return lambda: job.result(timeout=RESULT_TIMEOUT_S)
 
 
+def run_group(values: range) -> object:
+    return funker.function(os.environ["FUNCTION"]).submit_many(values).results()
+
+
 if __name__ == "__main__":
-    serve(job=submit, workflow=submit)
+    serve(job=submit, workflow=submit, group=run_group)

@@ -15,6 +15,7 @@ export function JobPage({ id }) {
   const { value: steps, reload: reloadSteps } = useQuery("jobs", { do: "steps", id }, 2);
   if (!job) return html`<${Placeholder} title="Job" error=${error} />`;
   const reload = () => Promise.all([reloadJob(), reloadSteps()]);
+  if (job.group) return html`<${GroupPage} job=${job} reload=${reloadJob} />`;
   const isDelayed = job.state === "waiting" && seconds(job.due_at) > Date.now() / 1000;
   const details = [clock(seconds(job.created_at)), isDelayed && `due ${clock(seconds(job.due_at))}`, SOURCES[job.source.split(":")[0]], job.idempotency_key && `key ${job.idempotency_key}`, job.share && `concurrency key ${job.share}`];
   const { message = "", traceback = "" } = job.failure ?? {};
@@ -43,6 +44,18 @@ export function JobPage({ id }) {
         <h2>Attempts</h2>
         <p class="runs">${job.calls.map((call) => html`<a class="button" href="#/call/${call.id}">Attempt ${call.attempt}</a>`)}</p>
       </section>`}`;
+}
+
+function GroupPage({ job, reload }) {
+  return html`
+    <div class="head">
+      <div>
+        <h1>A group of <a href="#/function/${job.function}">${job.function}</a>: ${stateOf(job)}</h1>
+        <p class="soft">${clock(seconds(job.created_at))} · <${Copy} text=${job.id} /></p>
+      </div>
+      <${JobAction} job=${job} reload=${reload} />
+    </div>
+    ${job.group.dead > 0 && html`<p><a href="#/jobs?${new URLSearchParams({ function: job.function, state: "dead" })}">The failed jobs of ${job.function}</a></p>`}`;
 }
 
 // Returns a JSON `value` or a base64 `body` as text, or "" if it is binary.

@@ -78,9 +78,9 @@ const retry = (ids, reload) => async () => {
 };
 
 const cancel = (id, reload) => async () => {
-  const { state, ended_at, says } = await callBuiltin("jobs", { do: "cancel", id });
+  const { state, ended_at, says, group } = await callBuiltin("jobs", { do: "cancel", id });
   await reload();
-  if (state === "cancelled") return says ? "Cancelled, but it may still run" : "Cancelled";
+  if (state === "cancelled") return says && !group ? "Cancelled, but it may still run" : "Cancelled";
   return ended_at ? "It had already ended" : "It hasn’t stopped yet";
 };
 
@@ -114,7 +114,7 @@ function Schedule({ schedule, reload }) {
 }
 
 function Job({ job, reload }) {
-  const at = seconds(job.ended_at ?? job.created_at), input = brief(job.brief) || SOURCES[job.source.split(":")[0]];
+  const at = seconds(job.ended_at ?? job.created_at), input = job.group ? `a group of ${count(job.group.size, "job")}` : brief(job.brief) || SOURCES[job.source.split(":")[0]];
   return html`
     <li>
       <a href="#/function/${job.function}">${job.function}</a>
@@ -127,7 +127,7 @@ function Job({ job, reload }) {
 
 // The button that retries a failed job, or cancels an unfinished one.
 export function JobAction({ job, reload, plain }) {
-  if (hasFailed(job)) return html`<${Confirm} plain=${plain} text="Retry" prompt="Run it again?" action=${retry([job.id], reload)} />`;
+  if (hasFailed(job)) return html`<${Confirm} plain=${plain} text="Retry" prompt=${job.group ? "Run its failed jobs again?" : "Run it again?"} action=${retry([job.id], reload)} />`;
   if (job.ended_at) return html`<span></span>`;
-  return html`<${Confirm} plain=${plain} text="Cancel" confirmText="Cancel it" prompt="Cancel this job?" action=${cancel(job.id, reload)} />`;
+  return html`<${Confirm} plain=${plain} text="Cancel" confirmText="Cancel it" prompt=${job.group ? "Cancel all its jobs?" : "Cancel this job?"} action=${cancel(job.id, reload)} />`;
 }

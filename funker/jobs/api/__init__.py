@@ -4,6 +4,7 @@ jobs_function     the handler of `funker.jobs`, which dispatches to the request 
 job_requests      requests that submit, list and manage jobs
 option_warnings   the options of a new job that are capped or ignored
 cancel_requests   requests that cancel jobs, with their children or in bulk
+group_requests    requests for groups of jobs
 step_requests     requests for durable steps, progress and signals
 replay_requests   requests for the replay check of a deploy
 history_requests  requests that read the call history

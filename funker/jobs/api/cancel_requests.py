@@ -60,11 +60,7 @@ class CancelAll(JobsRequest):
             ids = (id for state in states for id in store.ids(self.function, state, caller=caller))
             return [*dict.fromkeys(ids)]
 
-        ids = await jobs.store_thread.run(unfinished)
-        deadline = time.monotonic() + CANCEL_TIMEOUT_S
-        counts = await _cancel(jobs, ids, deadline, count_as="cancelled")
-        counts.update(await _cancel_descendants(jobs, ids, deadline))
-        return dict(counts)
+        return await cancel_trees(jobs, await jobs.store_thread.run(unfinished))
 
 
 class CancelWaiting(JobsRequest):
@@ -88,6 +84,14 @@ class CancelWaiting(JobsRequest):
             jobs.runner.notify_ended(id)
         await _cancel_descendants(jobs, cancelled, deadline=0.0)
         return {"cancelled": len(cancelled)}
+
+
+async def cancel_trees(jobs: JobsContext, ids: Sequence[str]) -> dict[str, int]:
+    """Cancel jobs in this order, then their descendants, and return the counts of `CancelAll`."""
+    deadline = time.monotonic() + CANCEL_TIMEOUT_S
+    counts = await _cancel(jobs, ids, deadline, count_as="cancelled")
+    counts.update(await _cancel_descendants(jobs, ids, deadline))
+    return dict(counts)
 
 
 async def _cancel_descendants(

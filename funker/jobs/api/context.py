@@ -16,7 +16,7 @@ from funker.jobs.api import option_warnings
 from funker.jobs.api.client_admission import ClientAdmission
 from funker.jobs.api.owner_check import OwnerCheck
 from funker.jobs.history.collector import CallHistory
-from funker.jobs.queue import anonymous_keys, callbacks, joint_jobs, serialize
+from funker.jobs.queue import anonymous_keys, callbacks, groups, joint_jobs, serialize
 from funker.jobs.queue.callback_allowlist import AllowedHosts
 from funker.jobs.queue.runner import Runner
 from funker.jobs.queue.store import FINAL, MOVED, Job, NewJob, Store
@@ -137,7 +137,8 @@ class JobsContext:
                 if refusal:
                     raise refusal  # rolls the transaction back
                 return id, replaced, store.dispatched_before(job)
-            if (existing := store.get(id)) and existing.body != job.body:
+            existing = store.get(id)
+            if existing and (existing.body, existing.group_size) != (job.body, job.group_size):
                 raise KeyReused(
                     f"the idempotency key {job.idempotency_key!r} was used for another input",
                     hint="Use a new key for a new input.",
@@ -239,6 +240,18 @@ class JobsContext:
                 hint="`funker up --move-jobs` moves it to the store in use.",
             )
         return matches[0]
+
+    async def find_group(self, id: str, caller: str) -> tuple[groups.Group, Job]:
+        """Return a group and its first member, if the caller may see that. Raises `NoSuchJob`."""
+        missing = NoSuchJob(f"there is no job {id}", hint="`funker jobs ls` lists them.")
+        if not (member := await self.store_thread.run(partial(groups.first_member, id=id))):
+            raise missing
+        try:
+            first = await self.find(member, caller)
+        except NoSuchJob:
+            raise missing from None  # the member's ID is no stranger's business
+        owner = None if await self.can_access_all(caller) else first.caller
+        return groups.Group(id, first.group_size, owner), first
 
     def describe(self, job: Job) -> dict[str, Any]:
         """Return a job's status, with the reason why it waits."""

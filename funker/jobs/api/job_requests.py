@@ -8,7 +8,7 @@ import math
 import time
 from collections.abc import Sequence
 from hashlib import blake2b
-from typing import Annotated, Any
+from typing import Annotated, Any, ClassVar
 
 from pydantic import (
     AwareDatetime,
@@ -25,7 +25,7 @@ from funker.jobs.api.context import (
     encode_field,
     in_batches,
 )
-from funker.jobs.queue import callbacks, serialize, tree_retry
+from funker.jobs.queue import callbacks, groups, serialize, tree_retry
 from funker.jobs.queue import owners as job_owners
 from funker.jobs.queue import retries as job_retries
 from funker.jobs.queue import search as job_search
@@ -38,12 +38,15 @@ from funker.protocol.errors import FunkerError
 from funker.protocol.key_permissions import ANONYMOUS_OWNER, CALLBACK, CONTROL, FLEET, covers
 from funker.protocol.messages import JSON, Call
 from funker.service.builtin_request import Body
+from funker.spec.attachments import Value
 from funker.spec.parse.values import MAX_TTL_S, MAX_WAIT_S, SpecError, parse_duration
 
 #: Maximum duration of a long poll for a job's result.
 MAX_LONG_POLL_S = 60.0
 #: Maximum number of jobs in one `SubmitMany`.
 MAX_SUBMITTED = 1000
+#: Maximum number of jobs in a group.
+MAX_GROUP_SIZE = 1_000_000
 #: Maximum number of dead jobs, and of lost jobs, that `Failures` reads.
 MAX_FAILURES = 1000
 #: Maximum time between a key's revocation and the `Dependents` request that follows it. Jobs
@@ -61,6 +64,13 @@ def _seconds(field: str, max_s: float = MAX_TTL_S) -> BeforeValidator:
 
 #: Fields of `Submit` that have a different name in the Python client and the CLI.
 OPTION_NAMES = {"share": "concurrency_key", "at_once": "concurrency_limit"}
+
+
+class _Membership(Value):
+    #: The same for all members. With the owner and the function, it determines the group's ID.
+    key: str = Field(min_length=1, max_length=255)
+    index: int = Field(ge=0, lt=MAX_GROUP_SIZE)
+    size: int = Field(ge=1, le=MAX_GROUP_SIZE)
 
 
 class Submit(JobsRequest):
@@ -96,6 +106,8 @@ class Submit(JobsRequest):
     debounce: str = Field(default="", max_length=255)
     #: Whether the job is an additional run of the function's schedule, which waits for it.
     manual_run: bool = False
+    #: The job's place in a group. The result then has the `group_id`.
+    group: _Membership | None = None
 
     @model_validator(mode="wrap")
     @classmethod
@@ -120,6 +132,8 @@ class Submit(JobsRequest):
         """Return why the request can't become a new job, if its fields contradict each other."""
         if self.body is not None and "value" in self.model_fields_set:
             return SpecError("value", "there is also a body", hint="Set only one of them.")
+        if self.group and self.group.index >= self.group.size:
+            return SpecError("group", "the index must be less than the size")
         due_at = max(self._due_at(now), now)
         if self.deadline is not None and now + self.deadline <= due_at:
             due_in_s = math.ceil(round(due_at - now, 3))
@@ -161,6 +175,11 @@ class Submit(JobsRequest):
             debounce=self.debounce,
             is_manual_run=self.manual_run,
         )
+        if self.group:
+            group_id = groups.id_of(await jobs.owner(call.caller), self.function, self.group.key)
+            job = job._replace(
+                group_id=group_id, group_index=self.group.index, group_size=self.group.size
+            )
         await jobs.require_admission((self.function, self.callback))
         id = await jobs.submit(job, call.service, refusal=self.refusal(now))
         warnings = await jobs.warnings(job, id, now, call.service)
@@ -172,7 +191,8 @@ class Submit(JobsRequest):
             )
             if oldest not in ("", id):
                 warnings.append("an earlier run hasn't finished, and this one starts beside it")
-        return {"id": id, "warnings": warnings} if warnings else {"id": id}
+        reply = {"id": id, "group_id": job.group_id} if job.group_id else {"id": id}
+        return {**reply, "warnings": warnings} if warnings else reply
 
 
 class SubmitMany(JobsRequest):
@@ -205,7 +225,10 @@ def _derived_id(call_id: str, number: int) -> str:
 
 
 class Ls(JobsRequest):
-    """List the newest jobs, optionally only those that contain every word of `search`."""
+    """List the newest jobs, optionally only those that contain every word of `search`.
+
+    Without `search` and `state`, a group is listed in place of its members.
+    """
 
     do = "ls"
     function: str = ""
@@ -223,8 +246,12 @@ class Ls(JobsRequest):
             )
         )  # fmt: skip
         shown = await jobs.admitting((job.function for job in matches), call.caller)
+        firsts = [job for job in matches if job.group_id and not (state or self.search)]
+        of_groups = await jobs.store_thread.run(
+            lambda store: {job.id: groups.describe(store, job, time.time()) for job in firsts}
+        )
         return [
-            jobs.describe(job) | {"brief": serialize.input_preview(job)}
+            (of_groups.get(job.id) or jobs.describe(job)) | {"brief": serialize.input_preview(job)}
             for job in matches
             if job.function in shown
         ]
@@ -281,15 +308,24 @@ def _functions_and_callbacks(store: Store, ids: Sequence[str]) -> list[str]:
 
 
 class _BulkRequest(JobsRequest):
-    """Base class of bulk requests. Selects jobs by `ids`, or else by `function` and `state`."""
+    """Base class of bulk requests. Selects jobs by `ids`, `group`, or `function` and `state`."""
+
+    #: The states of the members that `group` selects.
+    member_states: ClassVar[frozenset[State]] = FINAL
 
     ids: tuple[str, ...] = ()
+    group: str = ""
     function: str = ""
     state: State = State.DEAD
 
     async def _selected_ids(self, jobs: JobsContext, call: Call) -> list[str]:
         if self.ids:
             return [job.id for job in await _find_jobs(jobs, self.ids, call.caller)]
+        if self.group:
+            group, _ = await jobs.find_group(self.group, call.caller)
+            return await jobs.store_thread.run(
+                lambda store: groups.member_ids(store, group, self.member_states)
+            )
         if not self.function:
             raise SpecError("ids", "no jobs specified", hint="Pass `ids` or `function`.")
         caller = await jobs.visible_owner(call.caller)
@@ -306,9 +342,10 @@ class Retry(_BulkRequest):
     """
 
     do = "retry"
+    member_states = FINAL - {State.DONE}
     #: Whether `ids` is a group whose jobs nobody has checked, like those of a `function`.
     bulk: bool = False
-    #: Whether a child in `ids` runs again although its parent has handled its failure.
+    #: Whether a child in `ids` or `group` runs again although its parent has handled its failure.
     force: bool = False
 
     async def handle(self, jobs: JobsContext, call: Call) -> object:
@@ -319,11 +356,13 @@ class Retry(_BulkRequest):
         owners = {job.caller for job in named} - {call.caller, new_owner, ""}
         revoked = {owner for owner in owners if not await jobs.history.grants(owner)}
         orphans = {job.id for job in named if job.caller in revoked}
+        selected_ids = [job.id for job in listed] or await self._selected_ids(jobs, call)
         retry = tree_retry.TreeRetry(
             jobs.runner.policies,
             named=[job.id for job in named],
             owner=await jobs.visible_owner(call.caller),
             is_forced=self.force,
+            forced=selected_ids if self.force and self.group else (),
         )
 
         def restart(store: Store, ids: Sequence[str]) -> tuple[dict[str, str], int]:
@@ -331,7 +370,6 @@ class Retry(_BulkRequest):
             taken = [id for id in orphans if outcomes.get(id) in tree_retry.RETRIED]
             return outcomes, job_owners.transfer(store, taken, new_owner)
 
-        selected_ids = [job.id for job in listed] or await self._selected_ids(jobs, call)
         if jobs.admission is not None:
             names = await in_batches(jobs, selected_ids, _functions_and_callbacks)
             await jobs.require_admission(name for batch in names for name in batch)

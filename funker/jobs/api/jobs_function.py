@@ -9,17 +9,19 @@ can see and modify only their own jobs. The controller, the command line, and ke
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Mapping
 
 from funker.jobs.api import (
     cancel_requests,
+    group_requests,
     history_requests,
     job_requests,
     preview_requests,
     replay_requests,
     step_requests,
 )
-from funker.jobs.api.context import JobsContext, JobsRequest
+from funker.jobs.api.context import JobsContext, JobsRequest, NoSuchJob
 from funker.protocol.messages import Call
 from funker.service.builtin_request import read_request
 
@@ -44,6 +46,7 @@ REQUESTS: Mapping[str, type[JobsRequest]] = {
         job_requests.Schedules,
         job_requests.Count,
         job_requests.Failures,
+        group_requests.GroupResults,
         history_requests.Calls,
         history_requests.Tree,
         history_requests.Replay,
@@ -80,4 +83,10 @@ async def handle(jobs: JobsContext, call: Call) -> object:
         names = [getattr(request, "function", ""), *getattr(request, "functions", ())]
         if not (isinstance(request, _LISTS) and await jobs.can_access_all(call.caller)):
             await jobs.admission.require(dict.fromkeys(filter(None, names), 0))
-    return await request.handle(jobs, call)
+    try:
+        return await request.handle(jobs, call)
+    except NoSuchJob:
+        if (for_group := group_requests.for_group(request)) is not None:
+            with contextlib.suppress(NoSuchJob):
+                return await for_group.handle(jobs, call)
+        raise

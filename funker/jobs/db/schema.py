@@ -82,6 +82,10 @@ jobs = sa.Table(
     # The rows of `bodies` with a large input or result. `body` or `answer` then has only its start.
     sa.Column("body_id", sa.String(32), nullable=False, server_default=""),
     sa.Column("answer_id", sa.String(32), nullable=False, server_default=""),
+    # See `funker.jobs.queue.groups`.
+    sa.Column("group_id", sa.String(32), nullable=False, server_default=""),
+    sa.Column("group_index", sa.Integer, nullable=False, server_default="0"),
+    sa.Column("group_size", sa.Integer, nullable=False, server_default="0"),
 )
 _c = jobs.c
 # Conditions of partial indexes. A database uses such an index only if a query contains exactly the
@@ -112,6 +116,7 @@ IS_OPEN_RUN = sa.and_(
 #: Debounced jobs in any state, unless a later one is known.
 IS_UNSUPERSEDED = sa.and_(_c.debounce != sa.literal_column("''"), _c.is_superseded.is_(sa.false()))
 HAS_IDEMPOTENCY_KEY = _c.idempotency_key.is_not(None)
+IS_IN_GROUP = _c.group_id != sa.literal_column("''")
 # Always true where they are used. Without a range condition, SQLite 3.46 sorts all jobs in the
 # state instead of scanning the partial index in order.
 ANY_DUE_TIME = _c.due_at > sa.literal_column("-1e300")
@@ -139,8 +144,11 @@ _index("jobs_debounced", _c.debounce, where=IS_DEBOUNCED)
 _index("jobs_unsuperseded", _c.debounce, where=IS_UNSUPERSEDED)
 _index("jobs_open_runs", _c.function, _c.created_at, where=IS_OPEN_RUN)
 _index("jobs_by_key", _c.idempotency_key, where=HAS_IDEMPOTENCY_KEY)
-sa.Index("jobs_by_state", _c.state, _c.created_at)
-sa.Index("jobs_by_function", _c.function, _c.state, _c.created_at)
+_index("jobs_in_group", _c.group_id, _c.group_index, where=IS_IN_GROUP)
+_index("jobs_ended_in_group", _c.group_id, _c.ended_at, _c.group_index, _c.state, where=IS_IN_GROUP)
+# With `group_index`, a list skips the members of a group without reading their rows.
+sa.Index("jobs_by_state", _c.state, _c.created_at, _c.group_index)
+sa.Index("jobs_by_function", _c.function, _c.state, _c.created_at, _c.group_index)
 sa.Index("jobs_by_caller", _c.caller, _c.state, _c.created_at, _c.size)
 for _name, _columns, _where in (
     ("jobs_key", (_c.function, _c.caller, _c.idempotency_key), HAS_IDEMPOTENCY_KEY),
@@ -168,8 +176,10 @@ _STATISTICS = {
     "jobs_unsuperseded": "10000 2",
     "jobs_open_runs": "100 1 1",
     "jobs_by_key": "100000 1",
-    "jobs_by_state": "1000000 200000 1",
-    "jobs_by_function": "1000000 20000 4000 1",
+    "jobs_in_group": "100000 1000 1",
+    "jobs_ended_in_group": "100000 1000 1 1 1",
+    "jobs_by_state": "1000000 200000 1 1",
+    "jobs_by_function": "1000000 20000 4000 1 1",
     "jobs_by_caller": "1000000 100000 20000 1 1",
     "jobs_key": "100000 1000 100 1",
     "jobs_source": "100000 10 1",

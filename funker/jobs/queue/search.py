@@ -17,7 +17,10 @@ MAX_SEARCHED_BYTES = PREFIX_BYTES
 def find(
     store: Store, text: str, *, function: str, state: str, caller: str | None, limit: int
 ) -> list[Job]:
-    """Return the newest jobs that contain every word of `text`, with their bodies truncated."""
+    """Return the newest jobs that contain every word of `text`, with their bodies truncated.
+
+    Without `text` and `state`, a group's first member stands for all of them.
+    """
     # Inputs and errors are JSON, which may escape "ü" as "\u00fc", so search for both forms.
     words = [
         (word.lower(), json.dumps(word)[1:-1].lower())
@@ -28,7 +31,7 @@ def find(
         store.ls, function=function, caller=caller, body_prefix_bytes=MAX_SEARCHED_BYTES
     )
     if not words:
-        return latest(state=state, limit=limit)
+        return latest(state=state, limit=limit, one_per_group=not state)
 
     def is_match(job: Job) -> bool:
         fields = (job.body.decode(errors="replace"), job.error, job.idempotency_key or "", job.id)

@@ -130,6 +130,10 @@ class NewJob(NamedTuple):
     is_manual_run: bool = False
     #: If there is no `caller`: whether the job may also be the command line's. See `joint_jobs`.
     is_joint: bool = False
+    #: See `groups`.
+    group_id: str = ""
+    group_index: int = 0
+    group_size: int = 0
 
 
 class Job(NamedTuple):
@@ -185,6 +189,9 @@ class Job(NamedTuple):
     #: See `funker.jobs.db.bodies`.
     body_id: str = ""
     answer_id: str = ""
+    group_id: str = ""
+    group_index: int = 0
+    group_size: int = 0
 
     @property
     def scheduled_at(self) -> int:
@@ -724,6 +731,7 @@ class Store(Database):
         caller: str | None = None,
         limit: int = 100,
         body_prefix_bytes: int = 0,
+        one_per_group: bool = False,
     ) -> list[Job]:
         """Return the newest jobs, without results. A `caller` of None matches all callers.
 
@@ -737,6 +745,8 @@ class Store(Database):
             for column in _without_bodies
         )
         query = sa.select(*columns).where(*_filters(function, caller))
+        if one_per_group:
+            query = query.where(_c.group_index == 0)
         query = query.order_by(_c.created_at.desc()).limit(limit)
         matches = []
         with self.transaction():

@@ -54,16 +54,17 @@ class TreeRetry:
         named: Collection[str] = (),
         owner: str | None = None,
         is_forced: bool = False,
+        forced: Collection[str] = (),
     ) -> None:
         """`named` are the jobs that a person has checked, so that they may repeat an effect.
 
         The retry extends only to parents of the `owner`, or to all if that is None. If it
-        `is_forced`, a named child runs again although its failure is handled.
+        `is_forced`, a named child runs again although its failure is handled. So do the `forced`.
         """
         self._policies = policies
         self._named = set(named)
         self._owner = owner
-        self._is_forced = is_forced
+        self._forced = {*forced, *(named if is_forced else ())}
         #: By job ID: `restarted`, `deferred`, or the reason why the job is skipped.
         self.outcomes: dict[str, str] = {}
         self._last_begun_after: dict[str, int] = {}
@@ -106,7 +107,7 @@ class TreeRetry:
 
     def _if_forced(self, job: Job) -> Job | None:
         """Return a job whose failure is handled, if it must run again all the same."""
-        if self._is_forced and job.id in self._named:
+        if job.id in self._forced:
             return job
         self.outcomes[job.id] = "handled"
         return None

@@ -60,27 +60,37 @@ class Site(Machine):
         options = ("--call", grants, "--token", "--key-file", self.sources / f"{name}.key")
         return self.funker.ok("keys", "create", name, *options).stdout.strip()
 
+    def become_caller(self, monkeypatch: pytest.MonkeyPatch) -> None:
+        monkeypatch.setenv("FUNKER_STATE_DIR", str(self.root))
+        monkeypatch.setenv("FUNKER_ROUTER", self.state.router_endpoint)
 
-@pytest.fixture(scope="module")
-def site() -> Iterator[Site]:
+
+@contextlib.contextmanager
+def running_site() -> Iterator[Site]:
+    """Yield a local controller with a gateway."""
     with tempfile.TemporaryDirectory() as directory:
         site = Site(Path(directory, "state"), Path(directory))
         site.url = f"http://127.0.0.1:{(port := free_port())}"
         try:
             site.funker.ok("up", "--backend", "local", "--http", str(port))
-            site.funker.ok("deploy", site.write(HANDLER, "look"), "--public", "--isolation=process")
-            # It may call nothing but `look`, and yet reads and returns files.
-            options = ("--isolation=none", "--may-call=look", "--public")
-            site.funker.ok("deploy", site.write(TYPED, "typed"), *options)
             yield site
         finally:
             site.down()
 
 
+@pytest.fixture(scope="module")
+def site() -> Iterator[Site]:
+    with running_site() as site:
+        site.funker.ok("deploy", site.write(HANDLER, "look"), "--public", "--isolation=process")
+        # It may call nothing but `look`, and yet reads and returns files.
+        options = ("--isolation=none", "--may-call=look", "--public")
+        site.funker.ok("deploy", site.write(TYPED, "typed"), *options)
+        yield site
+
+
 @pytest.fixture(autouse=True)
 def _caller_of_site(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("FUNKER_STATE_DIR", str(site.root))
-    monkeypatch.setenv("FUNKER_ROUTER", site.state.router_endpoint)
+    site.become_caller(monkeypatch)
 
 
 def facts(data: bytes, name: str = "a.png", content_type: str = "image/png") -> list[object]:

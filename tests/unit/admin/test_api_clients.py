@@ -39,6 +39,7 @@ ARGUMENTS = {
     "config": CONFIG,
     "credential": "1d" * 32,
     "ended": [{"name": "call pay", "kind": "step", "begun_after": 0, "sequence": 1}],
+    "ended_after": (1.0, 0),
     "environment": "shop/preview/1",
     "events": [{"type": "orders.created"}],
     "failure": {"message": "boom"},

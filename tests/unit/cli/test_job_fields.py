@@ -32,7 +32,7 @@ def requests(monkeypatch):
 
     monkeypatch.setattr(group, "send_request", record_request)
     monkeypatch.setattr(steps, "send_request", record_request)
-    monkeypatch.setattr(group, "_full_name", lambda _ctx, name, _router: name)
+    monkeypatch.setattr(group, "full_name_of", lambda _ctx, name, _router: name)
     monkeypatch.setattr(jobs_client, "send_jobs_request", record_request)
     return sent
 

@@ -8,9 +8,8 @@ from collections.abc import Generator, Iterable, Iterator, Sequence
 from functools import partial
 from typing import Any, cast
 
-from funker.client import functions, jobs, jobs_api
+from funker.client import functions, groups, jobs
 from funker.client.call_encoding import NOTHING, encode_arguments
-from funker.client.caller_settings import max_body
 from funker.client.functions import Function, Submission
 from funker.client.jobs import Job
 from funker.protocol.errors import FunctionError
@@ -30,8 +29,6 @@ MAX_BATCH_NAME_LENGTH = 200
 BATCH_SIZE = 100
 #: Hexadecimal digits of the digest of a step's inputs. Journals depend on it.
 DIGEST_LENGTH = 16
-#: Allowance for the options of one job in a request, in bytes.
-OPTIONS_BYTES = 4096
 
 
 class ChildJob(Job):
@@ -81,7 +78,7 @@ def start_children(
     A mapping is passed as keyword arguments, and any other value as the only argument. Each replay
     must pass the same values in the same order, or the job stops.
     """
-    return cast("list[ChildJob]", drive(_start_many_flow(name, function, [*values])))
+    return cast("list[ChildJob]", drive(_start_many_flow(name, function, [*values]))[0])
 
 
 def wait_all(children: Iterable[ChildJob], /) -> list[Any]:
@@ -108,7 +105,8 @@ async def start_children_async(
     name: str, function: str | Function | Submission, values: Iterable[Any], /
 ) -> list[ChildJob]:
     """See `funker.start_children`."""
-    return cast("list[ChildJob]", await drive_async(_start_many_flow(name, function, [*values])))
+    children, _ = await drive_async(_start_many_flow(name, function, [*values]))
+    return cast("list[ChildJob]", children)
 
 
 async def wait_all_async(children: Iterable[ChildJob], /) -> list[Any]:
@@ -144,7 +142,10 @@ def _start_flow(
     return _reach(run, name, id)
 
 
-def _start_many_flow(name: str, function: str | Function | Submission, values: list[Any]) -> Flow:
+def _start_many_flow(
+    name: str, function: str | Function | Submission, values: list[Any], *, as_group: bool = False
+) -> Flow:
+    """Return the children, and the ID of their group or ""."""
     run: Run = yield from steps.workflow_flow("start a child job")
     if len(name) > MAX_BATCH_NAME_LENGTH:
         raise ValueError(f"the name of child jobs has more than {MAX_BATCH_NAME_LENGTH} characters")
@@ -155,17 +156,21 @@ def _start_many_flow(name: str, function: str | Function | Submission, values: l
         yield from _stop_for_other_values(run, f"{name} from 0")
     starts = {"function": submission.function.name, "digest": ""}
     children = []
+    group_id = ""
     for start in range(0, len(values), BATCH_SIZE):
         batch = values[start : start + BATCH_SIZE]
         step_name = f"{name} from {start}"
         digest = _digest(batch, len(values))
-        call = Call(partial(_submit_batch, submission, batch, digest), is_blocking=True)
+        key = f"{run.job_id}:{name}"
+        first = {"key": key, "index": start, "size": len(values)} if as_group else None
+        call = Call(partial(_submit_batch, submission, batch, digest, first), is_blocking=True)
         started = yield from steps.step_flow(_submit_policy(step_name), call, starts)
         if started["digest"] != digest:
             yield from _stop_for_other_values(run, step_name)
         ids = started["ids"]
+        group_id = started.get("group_id", "")
         children += [_reach(run, f"{name} {number}", id) for number, id in enumerate(ids, start)]
-    return children
+    return children, group_id
 
 
 def _stop_for_other_values(run: Run, step_name: str) -> Flow:
@@ -186,20 +191,19 @@ def _digest(batch: list[Any], total: int) -> str:
     return digest.hexdigest()[:DIGEST_LENGTH]
 
 
-def _submit_batch(submission: Submission, values: list[Any], digest: str) -> dict[str, Any]:
-    """Submit the jobs of one step in as few requests as their size allows."""
-    groups: list[list[Any]] = [[]]
-    size = 0
+def _submit_batch(
+    submission: Submission, values: list[Any], digest: str, first: dict[str, Any] | None
+) -> dict[str, Any]:
+    """Submit the jobs of one step. `first` is the place of the first one in a group."""
+    requests = []
     for number, value in enumerate(values):
         request = submission._with_key(f"{steps.idempotency_key()}:{number}")._request(value, {})
-        request_size = len(request["body"]) + OPTIONS_BYTES
-        if groups[-1] and size + request_size > max_body():
-            groups.append([])
-            size = 0
-        groups[-1].append(request)
-        size += request_size
-    replies = [jobs.send_jobs_request(jobs_api.submit_many(group)) for group in groups]
-    return {"ids": [jobs.submitted(job).id for reply in replies for job in reply], "digest": digest}
+        if first:
+            request["group"] = first | {"index": first["index"] + number}
+        requests.append(request)
+    replies = groups.submit_in_batches(requests, jobs.send_jobs_request)
+    started = {"ids": [jobs.submitted(reply).id for reply in replies], "digest": digest}
+    return started | {"group_id": replies[0]["group_id"]} if first else started
 
 
 def _submission(function: str | Function | Submission) -> Submission:
@@ -249,13 +253,17 @@ def _any_flow(children: Sequence[ChildJob]) -> Flow:
         return (yield from _first_flow(children))
 
 
-def _all_flow(children: Sequence[ChildJob]) -> Flow:
+def _all_ended_flow(children: Sequence[ChildJob]) -> Flow:
     if not children:
-        return []
+        return
     run: Run = yield from steps.workflow_flow("wait for a child job")
     with _waiting(run, ChildWait(_operations(children), needs_all=True)):
         for child in children:
             yield from _first_flow([child])
+
+
+def _all_flow(children: Sequence[ChildJob]) -> Flow:
+    yield from _all_ended_flow(children)
     results = []
     for child in children:
         results.append((yield from steps.result_flow(child._run, child._operation)))  # noqa: PERF401

@@ -78,7 +78,10 @@ def test_a_store_of_version_3_opens_with_the_large_bodies_in_its_rows(store_loca
         connection.execute(jobs.update().where(jobs.c.id == done).values(answer=LARGE[1:]))
         for table in ("bodies", chunks.name, body_references.name):
             connection.exec_driver_sql(f"DROP TABLE {table}")
-        for column in ("body_id", "answer_id"):
+        for index in ("jobs_in_group", "jobs_ended_in_group", "jobs_by_state", "jobs_by_function"):
+            connection.exec_driver_sql(f"DROP INDEX {index}")
+        connection.exec_driver_sql("CREATE INDEX jobs_by_state ON jobs (state, created_at)")
+        for column in ("body_id", "answer_id", "group_id", "group_index", "group_size"):
             connection.exec_driver_sql(f"ALTER TABLE jobs DROP COLUMN {column}")
         old.set_metadata("version", "3")
     with closing(Store(store_location)) as store:

@@ -1,0 +1,112 @@
+"""`funker map`: submits a job for each of many inputs, as one group."""
+
+from __future__ import annotations
+
+import json
+import sys
+from collections.abc import Sequence
+from functools import partial
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from funker.cli import call_files, options, output
+from funker.cli.call_body import Payload, from_arguments
+from funker.cli.commands.call import files_connector
+from funker.cli.commands.jobs.group import SaveTo, full_name_of, send_request
+from funker.cli.exit_codes import UsageError
+from funker.client import jobs_api
+from funker.protocol.arguments import parse_json
+from funker.protocol.messages import JSON
+
+
+def map_inputs(
+    ctx: typer.Context,
+    name: options.Function,
+    words: Annotated[
+        list[str] | None,
+        typer.Argument(
+            metavar="FILE|X=VALUE",
+            help="The files, each for the function's first funker.File parameter that no X=VALUE "
+            "names, and the arguments that all jobs get. Without any, each line of stdin is the "
+            "JSON input of one job.",
+        ),
+    ] = None,
+    save_to: SaveTo = None,
+    detach: Annotated[
+        bool, typer.Option("--detach", help="Print the group's id instead of waiting for it.")
+    ] = False,
+    retries: Annotated[
+        int | None,
+        typer.Option(
+            metavar="N", min=0, help="Retry a failed job up to N times. It may run more than once."
+        ),
+    ] = None,
+    idempotency_key: Annotated[
+        str | None,
+        typer.Option(metavar="KEY", help="Continue the group with this key, if there is one."),
+    ] = None,
+    router: options.Router = None,
+) -> None:
+    """Submit a job for each input, wait, and print the results.
+
+    Prints a line of JSON for each input, in order. The jobs go on if you interrupt the command.
+    `funker jobs result`, `retry` and `cancel` take the group's id.
+    """
+    from funker.cli.views.group_results import print_group
+    from funker.client import groups
+
+    if detach and save_to:
+        raise UsageError("--detach and --save-to exclude each other")
+    function = full_name_of(ctx, name, router)
+    connect = files_connector(ctx.obj, router)
+    inputs = _from_files(words, function, connect) if words else _from_lines()
+    if not inputs:
+        raise UsageError(
+            "there are no inputs", hint="Name files, or pipe JSON Lines to the command."
+        )
+    submit = partial(jobs_api.submit, function, retries=retries, idempotency_key=idempotency_key)
+    requests = [submit(each.body, each.content_type) for each in inputs]
+    group = groups.submit(requests, partial(send_request, ctx, router))
+    if detach:
+        output.data(f"{group.id}\n")
+        return
+    output.note(f"Submitted the group {group.id}.")
+    print_group(group, connect, save_to=save_to)
+
+
+def _from_lines() -> list[Payload]:
+    inputs = []
+    for number, line in enumerate(() if sys.stdin.isatty() else sys.stdin.buffer, 1):
+        try:
+            if text := line.decode("utf-8-sig").strip():
+                parse_json(text)
+                inputs.append(Payload(text.encode(), JSON))
+        except (ValueError, RecursionError) as error:
+            raise UsageError(f"line {number} of stdin isn't JSON: {error}") from None
+    return inputs
+
+
+def _from_files(words: Sequence[str], function: str, connect: call_files.Connect) -> list[Payload]:
+    from funker.cli.progress_bar import progress_bar
+
+    arguments = [word for word in words if word.partition("=")[0].isidentifier() and "=" in word]
+    paths = [word for word in words if word not in arguments]
+    if missing := next((path for path in paths if not Path(path).is_file()), None):
+        raise UsageError(f"{missing!r} isn't a file")
+    named = {word.partition("=")[0] for word in arguments}
+    with connect() as run:
+        free = [name for name in call_files.file_parameters(run, function) if name not in named]
+    if paths and not free:
+        hint = "Annotate one as `funker.File`, or pipe JSON Lines to the command."
+        raise UsageError(f"{function} has no parameter for these files", hint=hint)
+    arguments = call_files.with_uploads(arguments, function, connect)
+    from_arguments(arguments)  # raises its errors before a long upload
+    inputs = []
+    with connect() as run, progress_bar(lambda done: f"{done} of {len(paths)} uploaded") as show:
+        for path in paths:
+            reference = json.dumps(call_files.upload(run, path))
+            inputs.append(from_arguments([f"{free[0]}={reference}", *arguments]))
+            show(len(inputs), len(paths))
+    return inputs
