@@ -27,9 +27,23 @@ def measure(report: Report, *, jobs: int) -> None:
         with _client(Path(sys.executable), "funker", environment) as funker:
             funker.measure("group", WARM_UP_JOBS)
             rate = funker.measure("group", jobs).value
-            report.add(f"a group of {jobs} jobs", rate, "per second", floor=floor, floor_is="Celery", target=at_least_times(MIN_RATE_RATIO, floor))
+            report.add(
+                f"a group of {jobs} jobs",
+                rate,
+                "per second",
+                floor=floor,
+                floor_is="Celery",
+                target=at_least_times(MIN_RATE_RATIO, floor),
+            )
             seconds = 10 * jobs / funker.measure("group", 10 * jobs).value
-    report.add(f"a group of {10 * jobs} jobs", seconds, "s", floor=jobs / rate, floor_is=f"one of {jobs}", target=at_most_times(MAX_TIME_RATIO, jobs / rate))
+    report.add(
+        f"a group of {10 * jobs} jobs",
+        seconds,
+        "s",
+        floor=jobs / rate,
+        floor_is=f"one of {jobs}",
+        target=at_most_times(MAX_TIME_RATIO, jobs / rate),
+    )
 
 
 if __name__ == "__main__":

@@ -34,10 +34,6 @@ _VERSIONS = {
     # Exclude held jobs from this index. The new version also locks out the job service
     # up to release 0.2.0-2, which would run held jobs and mistake a suspension for a result.
     3: ("DROP INDEX IF EXISTS jobs_later",),
-    # Locks out the job service up to release 0.4.0, which would take the start of a large body for
-    # all of it. Existing rows stay as they are, because a row may still have its whole body.
-    # These indexes get a column for groups.
-    4: ("DROP INDEX IF EXISTS jobs_by_state", "DROP INDEX IF EXISTS jobs_by_function"),
 }
 VERSION = max(_VERSIONS)
 
@@ -59,9 +55,7 @@ def migrate(connection: sa.Connection, metadata: sa.MetaData, version: int) -> N
     for next_version in range(version + 1, VERSION + 1):
         for statement in _VERSIONS[next_version]:
             connection.exec_driver_sql(statement)
-    for table in metadata.sorted_tables:
-        for index in table.indexes:
-            index.create(connection, checkfirst=True)
+    _add_indexes(connection, metadata)
     if connection.dialect.name == "postgresql":
         # The planner estimates each term of a condition alone, and would expect many rows.
         connection.exec_driver_sql("SET LOCAL enable_seqscan = off")
@@ -79,6 +73,19 @@ def _add_columns(connection: sa.Connection, metadata: sa.MetaData) -> None:
                 connection.exec_driver_sql(f"ALTER TABLE {table.name} ADD COLUMN {definition}")
                 if backfill := _BACKFILLS.get((connection.dialect.name, table.name, column.name)):
                     connection.execute(table.update().values({column.name: sa.text(backfill)}))
+
+
+def _add_indexes(connection: sa.Connection, metadata: sa.MetaData) -> None:
+    """Create the missing indexes, and replace those that lack a column."""
+    inspector = sa.inspect(connection)
+    for table in metadata.sorted_tables:
+        existing = {
+            each["name"]: each["column_names"] for each in inspector.get_indexes(table.name)
+        }
+        for index in table.indexes:
+            if index.name in existing and len(existing[index.name]) < len(index.expressions):
+                index.drop(connection)
+            index.create(connection, checkfirst=True)
 
 
 class _Repair(NamedTuple):

@@ -28,7 +28,12 @@ RESULT_TIMEOUT_S = 60
 Submit = Callable[[int], Callable[[], object]]
 
 
-def serve(*, job: Submit | None = None, workflow: Submit | None = None, group: Callable[[range], object] | None = None) -> None:
+def serve(
+    *,
+    job: Submit | None = None,
+    workflow: Submit | None = None,
+    group: Callable[[range], object] | None = None,
+) -> None:
     # The threads last for all turns, because some clients have a connection for each thread.
     with ThreadPoolExecutor(THREADS) as threads:
         for line in sys.stdin:

@@ -17,7 +17,7 @@ import sqlalchemy as sa
 
 from funker.jobs.db.database import Database
 from funker.jobs.db.prepared import Prepared
-from funker.jobs.db.schema import bodies, body_references, chunks
+from funker.jobs.db.schema import bodies, body_references, chunks, raise_version_for_bodies, runners
 from funker.protocol import file_references
 
 #: Up to this size, rewriting a body with its job's row costs less than three further rows.
@@ -26,6 +26,8 @@ MAX_INLINE_BYTES = 8 * 1024
 PREFIX_BYTES = 2000
 #: Maximum number of handles in one query.
 _BATCH_SIZE = 1000
+#: Begins the name of each process's claim that can read these bodies.
+CLAIM_PREFIX = "v4-"
 
 IS_UNREFERENCED = ~sa.exists().where(body_references.c.body == bodies.c.id)
 
@@ -42,14 +44,22 @@ class Placed(NamedTuple):
     id: str = ""
 
 
-def place(data: bytes | None) -> Placed:
+def place(database: Database, data: bytes | None) -> Placed:
     """Decide where a body belongs. If it gets an ID, `insert` must store it."""
     if data is None or len(data) <= MAX_INLINE_BYTES:
         return Placed(data)
+    with database.transaction() as connection:
+        # During a rolling update, a job service of release 0.4.0 may share the store.
+        if connection.scalar(
+            sa.select(sa.exists().where(~runners.c.name.startswith(CLAIM_PREFIX)))
+        ):
+            return Placed(data)
     return Placed(data[:PREFIX_BYTES], secrets.token_hex(16))
 
 
 def insert(database: Database, id: str, data: bytes) -> None:
+    with database.transaction() as connection:
+        raise_version_for_bodies(connection)
     database.execute(_insert_body, id=id, size=len(data), kept_until=0.0)
     database.execute(_insert_chunk, body=id, start=0, data=data)
 

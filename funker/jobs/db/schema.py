@@ -317,6 +317,9 @@ runners = sa.Table(
 )
 
 VERSION = job_store.VERSION
+#: The version of a store from its first row in `bodies` on. Until then, releases up to 0.4.0 can
+#: still use it, as they must after a failed `funker up`.
+BODIES_VERSION = 4
 
 
 class NewerStore(FunkerError):
@@ -332,11 +335,11 @@ def migrate(connection: sa.Connection, name: str) -> None:
     metadata.create_all(connection)
     stored_values = {note.name: note.value for note in connection.execute(sa.select(notes))}
     version = VERSION if is_new else int(stored_values.get("version", 1))
-    if version > VERSION:
+    if version > (known := max(VERSION, BODIES_VERSION)):
         release = stored_values.get("release", "at the release that wrote the store")
         # `rolling_update` matches "and this program knows", also in the output of other releases.
         raise NewerStore(
-            f"{name} is of version {version}, and this program knows {VERSION}",
+            f"{name} is of version {version}, and this program knows {known}",
             hint=f"Use funker {release}, or a later one.",
         )
     job_store.migrate(connection, metadata, version)
@@ -349,6 +352,17 @@ def migrate(connection: sa.Connection, name: str) -> None:
         )
     if connection.dialect.name == "sqlite":
         _set_statistics(connection)
+
+
+def raise_version_for_bodies(connection: sa.Connection) -> None:
+    """Lock out the releases that would take the start of a large body for all of it."""
+    is_earlier = (notes.c.name == "version", notes.c.value == str(BODIES_VERSION - 1))
+    if connection.execute(
+        notes.update().where(*is_earlier).values(value=str(BODIES_VERSION))
+    ).rowcount:
+        connection.execute(
+            notes.update().where(notes.c.name == "release").values(value=__version__)
+        )
 
 
 def _set_statistics(connection: sa.Connection) -> None:

@@ -19,7 +19,7 @@ import sqlalchemy as sa
 
 from funker.jobs.db.bodies import IS_UNREFERENCED
 from funker.jobs.db.database import Database
-from funker.jobs.db.schema import bodies, chunks, notes
+from funker.jobs.db.schema import bodies, chunks, notes, raise_version_for_bodies
 from funker.protocol.errors import FunkerError
 from funker.protocol.file_references import handle_of
 
@@ -94,6 +94,7 @@ def finish(database: Database, id: str, file: Chunk, now: float) -> bool:
         keep = bodies.update().values(kept_until=now + FILE_TTL_S).returning(_c.id)
         if existing := connection.scalars(keep.where(_c.handle == handle)).all():
             return id in existing
+        raise_version_for_bodies(connection)  # earlier releases would keep no reference to it
         is_complete = (_c.id == id, _c.handle.is_(None), _c.received == file.size)
         names = {"name": file.name, "content_type": file.content_type}
         complete = keep.where(*is_complete).values(handle=handle, secret=file.secret, **names)

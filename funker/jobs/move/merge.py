@@ -25,6 +25,7 @@ from funker.jobs.db.schema import (
     jobs,
     metadata,
     notes,
+    raise_version_for_bodies,
     runners,
 )
 from funker.jobs.history import records, replica_store, rollup_store
@@ -97,6 +98,9 @@ def copy_all(reader: RowReader, destination: Database, on_progress: OnProgress) 
         if table not in (jobs, notes, runners, *_tables_of_jobs()):
             for batch in batches(table, _DESCRIPTIONS.get(table, "rows of the call history")):
                 _insert(destination, table, batch)
+    if reader.count(bodies):
+        with destination.errors(), destination.transaction() as connection:
+            raise_version_for_bodies(connection)
     counts.altered = reader.altered
     return counts
 

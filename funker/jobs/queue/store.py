@@ -318,7 +318,7 @@ _mark_running = Prepared(
 class Store(Database):
     def __init__(self, location: str, *, creates: bool = True) -> None:
         super().__init__(location, creates=creates)
-        self._owner_id = secrets.token_hex(8) if self.is_shared else ""
+        self._owner_id = bodies.CLAIM_PREFIX + secrets.token_hex(8) if self.is_shared else ""
         self._insert = Prepared(self.insert(jobs).on_conflict_do_nothing().returning(_c.id))
 
     # Submitting
@@ -470,7 +470,7 @@ class Store(Database):
 
         Returns False if another process has taken over the job and needs the outcome.
         """
-        answer = bodies.place(ended.answer)
+        answer = bodies.place(self, ended.answer)
         values = {
             "state": ended.state,
             "failures": ended.failures,
@@ -812,7 +812,7 @@ class Store(Database):
         """`stored` has the large inputs that this transaction has stored, by their identity."""
         due_at = job.due_at or now
         identity = builtins.id(job.body)
-        body = stored.get(identity) or bodies.place(job.body)
+        body = stored.get(identity) or bodies.place(self, job.body)
         values = job._asdict() | {
             "body": body.inline, "body_id": body.id,
             "id": job.id or secrets.token_hex(16), "due_at": due_at,

@@ -10,7 +10,7 @@ import pytest
 import sqlalchemy as sa
 
 from funker.jobs.db import bodies
-from funker.jobs.db.schema import body_references, chunks, jobs
+from funker.jobs.db.schema import body_references, chunks, jobs, runners
 from funker.jobs.move import transfer
 from funker.jobs.queue import search
 from funker.jobs.queue.store import NewJob, State, Store, Transition
@@ -85,11 +85,23 @@ def test_a_store_of_version_3_opens_with_the_large_bodies_in_its_rows(store_loca
             connection.exec_driver_sql(f"ALTER TABLE jobs DROP COLUMN {column}")
         old.set_metadata("version", "3")
     with closing(Store(store_location)) as store:
-        assert store.get_metadata("version") == "4"
+        assert store.get_metadata("version") == "3"  # which earlier releases can still use
         run(store, waiting, LARGE[1:])
+        assert store.get_metadata("version") == "4"
+        with store.transaction() as connection:
+            indexes = {each["name"]: each for each in sa.inspect(connection).get_indexes("jobs")}
+        assert indexes["jobs_by_state"]["column_names"][-1] == "group_index"
         for job in map(store.get, (done, waiting)):
             assert job
             assert (job.body, job.answer) == (LARGE, LARGE[1:])
+
+
+def test_bodies_stay_whole_in_their_rows_while_an_earlier_release_shares_the_store(store: Store):
+    with store.transaction() as connection:
+        connection.execute(runners.insert().values(name="0123456789abcdef", leased_until=NOW))
+    (id,) = store.add([NewJob("echo", LARGE)], NOW)
+    run(store, id, LARGE)
+    assert (stored_bytes(store), store.get_metadata("version")) == (0, "3")
 
 
 def test_a_move_takes_the_bodies_there_and_back(store: Store, tmp_path: Path) -> None:
@@ -100,4 +112,5 @@ def test_a_move_takes_the_bodies_there_and_back(store: Store, tmp_path: Path) ->
             transfer.move(source, destination)
             assert (job := destination.get(id))
             assert (job.body, job.answer) == (LARGE, LARGE[1:])
+            assert destination.get_metadata("version") == "4"
             assert stored_bytes(destination) == 2 * len(LARGE) - 1
