@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
-import io
 import os
 import time
 from collections import deque
@@ -19,6 +18,7 @@ from funker.protocol.errors import CallError, ProtocolError, QueueFull
 from funker.protocol.file_references import CHUNK_BYTES, Reference
 from funker.protocol.key_permissions import FILES
 from funker.protocol.messages import Call, Error, Result
+from funker.util.sized_reader import SizedReader
 
 if TYPE_CHECKING:
     from concurrent.futures import Future
@@ -78,49 +78,15 @@ def upload(run: Run, source: IO[bytes], *, name: str, content_type: str, size: i
         raise
 
 
-def _read_fully(source: IO[bytes], size: int) -> bytes:
+def _read_fully(source: IO[Any], size: int) -> bytes:
     """Read `size` bytes, and fewer only at the end. A pipe or a socket may return less at once."""
     pieces = []
-    piece: Any
     while size and (piece := source.read(size)):
         if isinstance(piece, str):
             raise TypeError("a file must have bytes, not text: open it with 'rb'")
         pieces.append(piece)
         size -= len(piece)
     return b"".join(pieces)
-
-
-class SizedReader(io.RawIOBase):
-    """A seekable stream over `size` bytes, which a subclass provides."""
-
-    def __init__(self, size: int) -> None:
-        self._size = size
-        self._position = 0
-
-    def read_at(self, position: int, length: int) -> bytes | memoryview:
-        """Return between one and `length` bytes."""
-        raise NotImplementedError
-
-    def readable(self) -> bool:
-        return True
-
-    def seekable(self) -> bool:
-        return True
-
-    def seek(self, offset: int, whence: int = io.SEEK_SET, /) -> int:
-        position = offset + (0, self._position, self._size)[whence]
-        if position < 0:
-            raise OSError(f"can't seek to {position}")
-        self._position = position
-        return position
-
-    def readinto(self, buffer: Any) -> int:
-        if (length := min(len(buffer), self._size - self._position)) <= 0:
-            return 0
-        data = self.read_at(self._position, length)
-        buffer[: len(data)] = data
-        self._position += len(data)
-        return len(data)
 
 
 class Download(SizedReader):

@@ -77,6 +77,7 @@ class File:
                     self._take_stream(stream, is_in_handler=is_in_handler)
                     return
             self._path = None if is_in_handler else path
+            self._source = source  # the download of another `File` ends with that object
             self._open_source = lambda: path.open("rb")
         else:
             own_name = getattr(source, "name", "")

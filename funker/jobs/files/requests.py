@@ -103,16 +103,16 @@ class Write(_UploadRequest):
     body: Body
 
     async def handle(self, files: Files, caller: str) -> object:
+        await files.quota.refresh()
+        await files.store_thread.run(partial(self._write, files.quota, caller))
+        return {}
+
+    def _write(self, quota: Quota, caller: str, store: Store) -> None:
         if len(self.body) > file_references.CHUNK_BYTES:
             raise SpecError("body", f"a chunk may have {file_references.CHUNK_BYTES} bytes")
-        await files.quota.refresh()
-        return await files.store_thread.run(partial(self._apply, files.quota, caller))
-
-    def _apply(self, quota: Quota, caller: str, store: Store) -> object:
         size = max(self.size, self.start + len(self.body))
         growth = rows.write(store, self.body_id(caller), self.start, self.body, size, time.time())
         quota.admit(size, growth)  # its error rolls the transaction back
-        return {}
 
 
 class Finish(Write):
@@ -125,20 +125,20 @@ class Finish(Write):
     content_type: str = Field(default=BYTES, pattern="^[ -~]{1,255}$")
 
     async def handle(self, files: Files, caller: str) -> object:
-        reply = await super().handle(files, caller)
-        assert isinstance(reply, tuple)
-        reference, is_new = reply
-        if not is_new:
-            await files.discard(self.body_id(caller))
-        return reference
-
-    def _apply(self, quota: Quota, caller: str, store: Store) -> object:
-        super()._apply(quota, caller, store)
+        id = self.body_id(caller)
         size = self.start + len(self.body)
-        secret = rows.secret_of(store, caller, self.digest, size, self.name, self.content_type)
-        file = rows.Chunk(b"", secret, self.name, self.content_type, size)
-        is_new = rows.finish(store, self.body_id(caller), file, time.time())
-        return {"$file": secret, **_facts(file)}, is_new
+
+        def finish(store: Store) -> tuple[rows.Chunk, bool]:
+            self._write(files.quota, caller, store)
+            secret = rows.secret_of(store, caller, self.digest, size, self.name, self.content_type)
+            file = rows.Chunk(b"", secret, self.name, self.content_type, size)
+            return file, rows.finish(store, id, file, time.time())
+
+        await files.quota.refresh()
+        file, is_new = await files.store_thread.run(finish)
+        if not is_new:
+            await files.discard(id)
+        return {"$file": file.secret, **_facts(file)}
 
 
 class Abort(_UploadRequest):

@@ -106,6 +106,14 @@ def test_a_file_is_the_argument_and_the_result_of_calls_and_jobs(function: str) 
     assert result["copies"][0].read_bytes() == LARGE
 
 
+def test_a_subscriber_reads_the_file_of_an_event(site: Site) -> None:
+    source = site.write("def handle(scan): return scan.read_text()", "reader")
+    site.funker.ok("deploy", source, "--isolation=none", "--subscribe=scanned")
+    funker.publish("scanned", {"scan": funker.File(b"page")})
+    id = site.funker.ok("jobs", "ls", "reader", "-o", "name").stdout.strip()
+    assert funker.Job(id).result(WAIT_TIMEOUT_S) == "page"
+
+
 def test_a_large_body_of_a_job_travels_as_bytes(site: Site) -> None:
     site.deploy("def handle(data): return data", "echo", isolation="none")
     job = funker.function("echo").submit(LARGE[:1_000_000])

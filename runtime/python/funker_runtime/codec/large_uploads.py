@@ -9,13 +9,15 @@ import io
 import os
 import weakref
 from collections.abc import Mapping
-from typing import IO, Any
+from typing import IO, TYPE_CHECKING, Any
 
-from funker.client.file_transfer import SizedReader
-from funker.client.files import File
 from funker.protocol.file_references import CHUNK_BYTES
+from funker.util.sized_reader import SizedReader
 from funker_runtime.codec.errors import TooLarge
 from funker_runtime.codec.request_stream import open_body
+
+if TYPE_CHECKING:
+    from funker.client.files import File
 
 #: Limit on the size of a body. It equals the default of `FUNKER_MAX_FILE`.
 MAX_BYTES = 10 * 1024**3
@@ -56,6 +58,8 @@ class SpooledBody:
         return os.pread(self.descriptor, part.stop - part.start, part.start)
 
     def file(self, start: int, end: int, name: str, content_type: str) -> File:
+        from funker.client.files import File  # handlers in other languages need no client
+
         def open_section() -> IO[bytes]:
             return io.BufferedReader(_Section(self, start, end - start))
 
