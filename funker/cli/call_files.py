@@ -22,13 +22,15 @@ Connect = Callable[[], AbstractContextManager["Run"]]
 #: Calls work without the job service, which knows the signatures.
 SIGNATURES_TIMEOUT_S = 10.0
 
-_names_file = re.compile(r"\bFile\b").search
+_is_file_type = re.compile(r"\bFile\b").search
+
+
+def names_files(words: Sequence[str]) -> bool:
+    return any(word.partition("=")[2].startswith("@") for word in words)
 
 
 def with_uploads(words: Sequence[str], function: str, connect: Connect) -> list[str]:
     """Replace `X=@FILE` with the uploaded file, for each parameter that is a `funker.File`."""
-    if not any(word.partition("=")[2].startswith("@") for word in words):
-        return [*words]
     with connect() as run:
         parameters = file_parameters(run, function)
         return [
@@ -55,7 +57,7 @@ def file_parameters(run: Run, function: str) -> Collection[str]:
     except CallError:  # the call itself reports an unknown function or a missing router
         return ()
     parameters = signature.read({signature.LABEL: label}).parameters or ()
-    return [parameter.name for parameter in parameters if _names_file(parameter.type)]
+    return [parameter.name for parameter in parameters if _is_file_type(parameter.type)]
 
 
 def upload(run: Run, path: str) -> object:

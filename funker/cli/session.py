@@ -41,8 +41,8 @@ NO_GATEWAY = HttpAddress("off")
 #: The commands that may use the temporary controller of `funker dev`. The others need no
 #: controller, or create something that would silently end with `dev`, as `deploy` does.
 _COMMANDS_BESIDE_DEV = (
-    "call calls diff exec inspect invite jobs keys logs ls mcp open publish replay restart rm "
-    "rollback scale secret sleep submit versions wake"
+    "call calls diff exec inspect invite jobs keys logs ls map mcp open publish replay restart "
+    "rm rollback scale secret sleep submit versions wake"
 )
 
 

@@ -11,7 +11,7 @@ adopt           adopt: advice on letting existing services sleep
 import_stack    import: converts an OpenFaaS stack file
 build           build, push: function images
 call            call: a single call, or a load test
-jobs            submit, publish, jobs: background jobs, events and workflow steps
+jobs            submit, map, publish, jobs: background jobs, events and workflow steps
 replay          replay: runs a job's call again on this machine
 functions       ls, inspect, rm: deployed functions
 scaling         scale, restart, wake, sleep: set the number of replicas, or keep some awake

@@ -106,8 +106,8 @@ def call(
 
     output_format = options.resolve_format(format, json, default=Format.TABLE)
     connect = files_connector(ctx.obj, router)
-    if arguments and address is None:
-        arguments = call_files.with_uploads(arguments, name, connect)
+    if arguments and address is None and call_files.names_files(arguments):
+        arguments = call_files.with_uploads(arguments, full_name_of(ctx, name, router), connect)
     request_body = payload(arguments or [], data, content_type)
     durations = options.without_none(timeout=timeout, deadline=deadline)
     limits = {flag: parse_duration(text, field=flag) for flag, text in durations.items()}
@@ -200,6 +200,16 @@ def transport(
         yield direct, name
     finally:
         direct.close()
+
+
+def full_name_of(ctx: typer.Context, name: str, router: str | None) -> str:
+    """Resolve a function name through the backend. Raises `FunctionNotFound`.
+
+    With `--router` the name isn't checked, and the job fails later if the function doesn't exist.
+    """
+    if "://" in name or is_reserved(name) or router_address.address(router):
+        return name
+    return str(ctx.obj.backend().find(name).name)
 
 
 def files_connector(session: Session, router: str | None) -> call_files.Connect:

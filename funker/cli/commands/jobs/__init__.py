@@ -1,1 +1,1 @@
-"""`funker submit`, `funker publish` and the `funker jobs` command group."""
+"""`funker submit`, `funker map`, `funker publish` and the `funker jobs` command group."""

@@ -13,8 +13,8 @@ import typer
 
 from funker.cli import call_files, options, output
 from funker.cli.call_body import Payload, from_arguments
-from funker.cli.commands.call import files_connector
-from funker.cli.commands.jobs.group import SaveTo, full_name_of, send_request
+from funker.cli.commands.call import files_connector, full_name_of
+from funker.cli.commands.jobs.group import SaveTo, send_request
 from funker.cli.exit_codes import UsageError
 from funker.client import jobs_api
 from funker.protocol.arguments import parse_json

@@ -12,6 +12,7 @@ from funker.protocol.key_permissions import (
     CONTROL,
     DASHBOARD_FUNCTION,
     DEFAULT_CALL_GRANTS,
+    FILES,
     GATEWAY,
     JOBS,
     SIGN_IN,
@@ -76,6 +77,8 @@ def test_a_key_may_call_only_its_grants(
         if access.check_call(fingerprint(peer), credential, function, on_behalf_of) is None
     }
     assert allowed == functions
+    may_use_files = access.check_call(fingerprint(peer), credential, FILES, on_behalf_of) is None
+    assert may_use_files == (DASHBOARD_FUNCTION in functions)  # that is, with any key
 
 
 @pytest.mark.parametrize(
