@@ -18,6 +18,7 @@ output            output formats, messages, prompts and progress
 progress_bar      progress of long transfers
 exit_codes        exit codes and error formatting
 call_body         request bodies from arguments, and formatting of response bodies
+call_files        uploads the files among arguments, and prints a result that is a file
 call_history      queries for call records
 lost_logs         restores the log lines of failed calls from those records
 selection         resolves names and directories to functions and their settings

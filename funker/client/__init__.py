@@ -2,6 +2,9 @@
 
 functions        `funker.call`, `funker.stream`, `funker.submit` and `funker.function`
 jobs             `funker.Job`: status, result, signals and cancellation of a background job
+groups           `funker.Group`: the jobs of `submit_many`
+files            `funker.File`: a reference to bytes that the controller stores
+file_transfer    uploads and downloads files in chunks
 events           `funker.publish`
 effects          makes calls, jobs and events happen once in a workflow
 early_effects    remembers those of a job that isn't a workflow yet

@@ -230,7 +230,7 @@ def _located(effect: Effect) -> Effect:
 
 
 def _as_result(reply: object) -> Result:
-    from funker.client.jobs_api import with_embedded_body  # callers without jobs don't need it
+    from funker.protocol.attached import with_embedded_body  # callers without jobs don't need it
 
     content_type, body = encode_value(with_embedded_body(reply) if type(reply) is dict else reply)
     # The result of a failed job is recorded as a failure, so that a retry asks for it again.

@@ -11,6 +11,8 @@ flow_control      window-based flow control and retransmission for streams
 arguments         parses call arguments from command lines, query strings and forms
 values            the encoding of Python values: plain JSON, with its types beside it
 type_parameter    the parameter of a content type that has these types
+file_references   how a stored file stands in JSON, and the signatures of its URLs
+attached          requests and results of built-in functions with a body of raw bytes
 response          `funker.Response`: a result with an HTTP status and headers
 call_ledger       a replica's admission checks and duplicate detection
 retry_policy      per-function call policy, retries and exponential backoff

@@ -7,6 +7,7 @@ fields, followed by the bytes. Base64 within JSON would take longer than all the
 from __future__ import annotations
 
 import json
+from base64 import b64encode
 from collections.abc import Mapping
 from typing import Any
 
@@ -34,6 +35,12 @@ def unpack(message: bytes) -> tuple[dict[str, Any], bytes]:
     if not (separator and isinstance(fields, dict)):
         raise ProtocolError(f"{ATTACHED} must begin with a JSON object on a line of its own")
     return fields, body
+
+
+def with_embedded_body(fields: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Return the fields of a request or a result as JSON values: an attached `body` in base64."""
+    body = fields.get("body")
+    return {**fields, "body": b64encode(body).decode()} if type(body) is bytes else fields
 
 
 def should_reply(call: Call, body: bytes) -> bool:

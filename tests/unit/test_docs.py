@@ -7,6 +7,7 @@ import pytest
 
 from funker.jobs.api import jobs_function
 from funker.jobs.dashboard import dashboard_function
+from funker.jobs.files.requests import DOWNLOAD_REQUESTS, FILES_REQUESTS
 from funker.protocol.messages import KINDS
 from funker.reconciler.api import fleet_function
 
@@ -57,6 +58,5 @@ def test_the_page_on_the_controllers_functions_has_each_request() -> None:
     rows = re.findall(r"^\| (`[^|]+`) \|", text, re.MULTILINE)
     documented = {word for row in rows for word in re.findall(r"`(\w+)`", row)} - {"do"}
     modules = (fleet_function, dashboard_function, jobs_function)
-    assert (
-        documented == {do for module in modules for do in module.REQUESTS} - DASHBOARD_ONLY_REQUESTS
-    )
+    served = {do for module in modules for do in module.REQUESTS}
+    assert documented == {*served, *FILES_REQUESTS, *DOWNLOAD_REQUESTS} - DASHBOARD_ONLY_REQUESTS

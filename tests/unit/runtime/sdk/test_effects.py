@@ -35,6 +35,7 @@ WAYS = {
     "later": lambda: funker.function("roll").later(delay=9).submit(die=1).id,
     "result": lambda: funker.submit("roll", die=1).result(),
     "await": lambda: asyncio.run(asyncio.wait_for(funker.submit("roll", die=1), 9)),
+    "File": lambda: funker.call("roll", die=funker.File(b"a file")),
     "publish": lambda: funker.publish("dice.rolled", {"die": 1}),
     "signal": lambda: funker.Job("other").signal("approved", True),
     "cancel": lambda: funker.Job("other").cancel(),
@@ -87,7 +88,8 @@ def test_an_effect_happens_once_before_between_and_after_waits(way):
 
 def test_the_ways_cover_the_public_functions_of_the_client():
     sending = {name for name in funker.__all__ if "client" in funker._MODULES.get(name, "")}
-    assert sending - {*WAYS} == {"Function", "Job", "stream"}
+    # The jobs of a workflow's group are its children, and not effects.
+    assert sending - {*WAYS} == {"Function", "Group", "Job", "stream"}
 
 
 @pytest.mark.parametrize("is_early", [True, False])
