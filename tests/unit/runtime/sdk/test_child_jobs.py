@@ -21,8 +21,9 @@ from funker.jobs.api.step_requests import _StepOptions
 from funker.jobs.queue.children import result_sizes
 from funker.util import json_values
 
-#: The fields of a submission that aren't its function or input, or only for `funker jobs run`.
-OPTIONS = Submit.model_fields.keys() - {"function", "value", "body", "content_type", "manual_run"}
+#: The fields of a submission that aren't its function or input, or set by Funker's own code.
+OPTIONS = Submit.model_fields.keys() - {"function", "value", "body", "content_type"}
+OPTIONS -= {"manual_run", "group"}
 
 
 def camel_case(name: str) -> str:
