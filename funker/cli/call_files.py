@@ -5,9 +5,9 @@ from __future__ import annotations
 import json
 import re
 import sys
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import AbstractContextManager
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from funker.cli import output
 from funker.cli.exit_codes import UsageError
@@ -19,9 +19,6 @@ if TYPE_CHECKING:
 #: Opens a connection to the router.
 Connect = Callable[[], AbstractContextManager["Run"]]
 
-#: Calls work without the job service, which knows the signatures.
-SIGNATURES_TIMEOUT_S = 10.0
-
 _is_file_type = re.compile(r"\bFile\b").search
 
 
@@ -29,35 +26,20 @@ def names_files(words: Sequence[str]) -> bool:
     return any(word.partition("=")[2].startswith("@") for word in words)
 
 
-def with_uploads(words: Sequence[str], function: str, connect: Connect) -> list[str]:
-    """Replace `X=@FILE` with the uploaded file, for each parameter that is a `funker.File`."""
-    with connect() as run:
-        parameters = file_parameters(run, function)
-        return [
-            f"{name}={json.dumps(upload(run, text[1:]))}"
-            if name in parameters and text.startswith("@")
-            else word
-            for word in words
-            for name, _, text in [word.partition("=")]
-        ]
+def with_uploads(words: Sequence[str], parameters: Collection[str], connect: Connect) -> list[str]:
+    """Replace `X=@FILE` with the uploaded file, if X is among the `file_parameters`."""
+    replaced = [*words]
+    for position, word in enumerate(words):
+        name, _, text = word.partition("=")
+        if name in parameters and text.startswith("@"):
+            with connect() as run:
+                replaced[position] = f"{name}={json.dumps(upload(run, text[1:]))}"
+    return replaced
 
 
-def file_parameters(run: Run, function: str) -> Collection[str]:
-    """Return the parameters of a function whose annotation names `File`."""
-    from funker.admin import dashboard_api
-    from funker.names.lookup import resolve_name
-    from funker.protocol.errors import CallError
-    from funker.spec import signature
-
-    request = dashboard_api.signatures()
-    try:
-        listed = request.result(run(request.call(deadline=SIGNATURES_TIMEOUT_S)))["functions"]
-        labels = {each["name"]: each["label"] for each in listed}
-        label = labels[resolve_name(function, dict.fromkeys(labels, ""))]
-    except CallError:  # the call itself reports an unknown function or a missing router
-        return ()
-    parameters = signature.read({signature.LABEL: label}).parameters or ()
-    return [parameter.name for parameter in parameters if _is_file_type(parameter.type)]
+def file_parameters(signature: Mapping[str, Any]) -> list[str]:
+    """Return the parameters in the JSON of a `Signature` whose annotation names `File`."""
+    return [each["name"] for each in signature["parameters"] or () if _is_file_type(each["type"])]
 
 
 def upload(run: Run, path: str) -> object:

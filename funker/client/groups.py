@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import math
 import os
 import time
@@ -135,7 +136,7 @@ def submit(requests: Sequence[dict[str, Any]], send: SendRequest) -> Group:
     if not requests:
         return Group("")
     own_key = requests[0].get("idempotency_key")
-    key = own_key or os.urandom(16).hex()
+    key = hashlib.sha256(ascii(own_key).encode()).hexdigest() if own_key else os.urandom(16).hex()
     for index, request in enumerate(requests):
         request["group"] = {"key": key, "index": index, "size": len(requests)}
         if own_key:

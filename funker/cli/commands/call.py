@@ -46,6 +46,8 @@ if TYPE_CHECKING:
 _STDIN_NOTICE_DELAY_S = 1.0
 #: Seconds to wait for a cancelled call to finish.
 CANCEL_TIMEOUT_S = 3.0
+#: Seconds to wait for the job service, which knows the signatures for a client with `--router`.
+SIGNATURE_TIMEOUT_S = 15.0
 
 
 def call(
@@ -107,7 +109,9 @@ def call(
     output_format = options.resolve_format(format, json, default=Format.TABLE)
     connect = files_connector(ctx.obj, router)
     if arguments and address is None and call_files.names_files(arguments):
-        arguments = call_files.with_uploads(arguments, full_name_of(ctx, name, router), connect)
+        arguments = call_files.with_uploads(
+            arguments, file_parameters_of(ctx, name, router), connect
+        )
     request_body = payload(arguments or [], data, content_type)
     durations = options.without_none(timeout=timeout, deadline=deadline)
     limits = {flag: parse_duration(text, field=flag) for flag, text in durations.items()}
@@ -210,6 +214,26 @@ def full_name_of(ctx: typer.Context, name: str, router: str | None) -> str:
     if "://" in name or is_reserved(name) or router_address.address(router):
         return name
     return str(ctx.obj.backend().find(name).name)
+
+
+def file_parameters_of(ctx: typer.Context, name: str, router: str | None) -> list[str]:
+    """Return a function's parameters for a `funker.File`. Raises `FunkerError`."""
+    from funker.admin import dashboard_api
+    from funker.spec import signature
+
+    if is_reserved(name):
+        return []
+    if not router_address.address(router):
+        return call_files.file_parameters(
+            signature.read(ctx.obj.backend().find(name).labels).to_json()
+        )
+    request = dashboard_api.function(name, minutes=1)
+    with files_connector(ctx.obj, router)() as run:
+        outcome = run(request.call(deadline=SIGNATURE_TIMEOUT_S, idempotent=True))
+    # A call with a text from a file needs no job service. The call itself reports other problems.
+    with contextlib.suppress(CallError):
+        return call_files.file_parameters(request.result(outcome)["signature"])
+    return []
 
 
 def files_connector(session: Session, router: str | None) -> call_files.Connect:

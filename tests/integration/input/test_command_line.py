@@ -134,7 +134,7 @@ def _file_templates(parameter) -> Iterator[str]:
 @pytest.fixture
 def sweep(name: str, run: CommandLine, job_id: str) -> Sweep:
     Path("stack.yaml").write_text("functions: {add: {image: add}}")
-    Path("secret").write_text("s3cret")
+    Path("secret").write_text('{"x": 1, "y": 2}' if name == "map" else "s3cret")  # also stdin
     if name == "config":
         Path("funker.yaml").write_text("functions: {add: {source: src}}")
     return Sweep(name, run, job_id)

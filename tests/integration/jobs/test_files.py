@@ -128,6 +128,10 @@ def test_the_command_line_uploads_a_file_and_prints_one(site: Site, tmp_path: Pa
     (path := tmp_path / "a.png").write_bytes(SMALL)
     for function in ("look", "typed"):
         assert json.loads(site.funker.ok("call", function, f"photo=@{path}").stdout) == facts(SMALL)
+    site.token("uploader", "look")
+    routed = ("call", "look", f"photo=@{path}", "--router", site.state.router_endpoint)
+    key = {"FUNKER_KEY_FILE": str(site.sources / "uploader.key")}
+    assert json.loads(site.funker.ok(*routed, env=key).stdout) == facts(SMALL)
     words = ("look", f"photo=@{path}", "reply=file")
     assert site.funker.ok("call", *words).stdout == SMALL.decode()
     job = site.funker.ok("submit", *words).stdout.strip()

@@ -13,7 +13,7 @@ import typer
 
 from funker.cli import call_files, options, output
 from funker.cli.call_body import Payload, from_arguments
-from funker.cli.commands.call import files_connector, full_name_of
+from funker.cli.commands.call import file_parameters_of, files_connector, full_name_of
 from funker.cli.commands.jobs.group import SaveTo, send_request
 from funker.cli.exit_codes import UsageError
 from funker.client import jobs_api
@@ -61,7 +61,10 @@ def map_inputs(
         raise UsageError("--detach and --save-to exclude each other")
     function = full_name_of(ctx, name, router)
     connect = files_connector(ctx.obj, router)
-    inputs = _from_files(words, function, connect) if words else _from_lines()
+    if words:
+        inputs = _from_files(words, file_parameters_of(ctx, function, router), connect)
+    else:
+        inputs = _from_lines()
     if not inputs:
         raise UsageError(
             "there are no inputs", hint="Name files, or pipe JSON Lines to the command."
@@ -88,7 +91,9 @@ def _from_lines() -> list[Payload]:
     return inputs
 
 
-def _from_files(words: Sequence[str], function: str, connect: call_files.Connect) -> list[Payload]:
+def _from_files(
+    words: Sequence[str], parameters: Sequence[str], connect: call_files.Connect
+) -> list[Payload]:
     from funker.cli.progress_bar import progress_bar
 
     arguments = [word for word in words if word.partition("=")[0].isidentifier() and "=" in word]
@@ -96,12 +101,11 @@ def _from_files(words: Sequence[str], function: str, connect: call_files.Connect
     if missing := next((path for path in paths if not Path(path).is_file()), None):
         raise UsageError(f"{missing!r} isn't a file")
     named = {word.partition("=")[0] for word in arguments}
-    with connect() as run:
-        free = [name for name in call_files.file_parameters(run, function) if name not in named]
+    free = [name for name in parameters if name not in named]
     if paths and not free:
         hint = "Annotate one as `funker.File`, or pipe JSON Lines to the command."
-        raise UsageError(f"{function} has no parameter for these files", hint=hint)
-    arguments = call_files.with_uploads(arguments, function, connect)
+        raise UsageError("the function has no parameter for these files", hint=hint)
+    arguments = call_files.with_uploads(arguments, parameters, connect)
     from_arguments(arguments)  # raises its errors before a long upload
     inputs = []
     with connect() as run, progress_bar(lambda done: f"{done} of {len(paths)} uploaded") as show:
