@@ -67,6 +67,8 @@ class TimeSeries(TypedDict):
 
 class FunctionDetails(FunctionSummary):
     minutes: TimeSeries
+    #: The JSON of the handler's `Signature`.
+    signature: dict[str, Any]
 
 
 class CallDetails(TypedDict):
