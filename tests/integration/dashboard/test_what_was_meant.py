@@ -121,6 +121,13 @@ def test_a_job_says_when_it_is_due_and_that_it_was_cancelled(shop, open_dashboar
     expect(page.get_by_text("the job was cancelled")).to_be_visible()
 
 
+def test_a_group_is_one_row_and_has_a_page(shop, open_dashboard):
+    shop.machine.funker.ok("map", "plain", "--detach", stdin=b"{}\n{}\n{}\n")
+    page = open_dashboard(shop, shop.admin, "jobs")
+    page.get_by_role("link", name="a group of 3 jobs").click()
+    expect(page.get_by_role("heading", level=1)).to_contain_text("A group of plain: 3 of 3 done")
+
+
 def test_failed_jobs_are_grouped_by_their_status(shop, open_dashboard):
     shop.deploy("responds", RESPONDS)
     for status in (404, 500, 500, 401):
