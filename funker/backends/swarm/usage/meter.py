@@ -49,7 +49,6 @@ class Meter:
         self.latest = Measurement()
         self._engine = engine
         self._read_keys = read_keys
-        self._context = new_context()
         self._sleep_memory = SleepMemory(SwarmStore(engine))
         self._errors = ErrorLog(engine)
         self._closing = threading.Event()
@@ -112,7 +111,9 @@ class Meter:
         samples = {}
         problems = {"": NO_ANCHOR, **dict.fromkeys(queries, SILENT_ANCHOR)}
         keys = self._read_keys() if queries else None
-        for anchor, reply in ask_anchors(self._context, queries, keys, REPLY_TIMEOUT_S):
+        with new_context() as context:
+            replies = [*ask_anchors(context, queries, keys, REPLY_TIMEOUT_S)]
+        for anchor, reply in replies:
             try:
                 samples[anchor] = read_samples(reply)
                 del problems[anchor]
