@@ -329,10 +329,12 @@ def open_migration(session: Session) -> Migration[Any]:
     return SwarmMigration(session.engine())
 
 
-def renew_runtime(session: Session, name: str, *, registry: str | None) -> Deployment | None:
+def renew_runtime(
+    session: Session, name: str, *, registry: str | None, force: bool
+) -> Deployment | None:
     """Upgrade a function to the current runtime. Return None if it is already up to date.
 
-    Raises `FunkerError`.
+    `force` skips the check for databases on no volume. Raises `FunkerError`.
     """
     if session.backend_name() is BackendName.LOCAL:
         from funker.backends.local.control_plane.lifecycle import require_current
@@ -341,12 +343,16 @@ def renew_runtime(session: Session, name: str, *, registry: str | None) -> Deplo
         return None
     from funker.backends.swarm import runtime_upgrade
     from funker.backends.swarm.images import is_too_old
-    from funker.deploy.database_guard import require_saved
+    from funker.deploy.database_guard import require_no_silent_replicas, require_saved
 
     def precondition(old_image: str) -> None:
-        # Too old a runtime reports to no current router, and `funker up` waits for its rebuild.
-        if not is_too_old(session.engine(), old_image):
-            require_saved(session.backend(), session.backend().find(name).spec, "a rebuild")
+        if force:
+            return
+        function = session.backend().find(name)
+        if is_too_old(session.engine(), old_image):
+            require_no_silent_replicas(function)
+        else:
+            require_saved(session.backend(), function.spec, "a rebuild")
 
     return runtime_upgrade.upgrade_runtime(
         session.engine(), name, registry=registry, precondition=precondition

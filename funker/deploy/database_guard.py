@@ -12,6 +12,7 @@ from collections.abc import Iterable
 from funker.backends.errors import BackendError, DeployFailed
 from funker.backends.interfaces.combined import FunctionLocator
 from funker.backends.interfaces.connections import Connector
+from funker.backends.models import DeployedFunction
 from funker.backends.propagation import router_status
 from funker.protocol.errors import FunkerError
 from funker.protocol.status import FunctionStatus
@@ -81,6 +82,18 @@ def require_saved(
     )
 
 
+def require_no_silent_replicas(function: DeployedFunction) -> None:
+    """Raise `BackendError` if a function whose runtime reports no databases may have one."""
+    spec = function.spec
+    if function.running and spec.isolation != "container" and _may_have_databases(spec, spec):
+        raise BackendError(
+            f"{spec.name}: can't tell whether a rebuild would delete a database, because its "
+            "runtime is too old to report one",
+            hint="`docker diff CONTAINER` lists the files that a replica has written, and "
+            f"`docker cp` saves them. Then run `funker rebuild --force {spec.name}`.",
+        )
+
+
 def must_keep_databases(current: FunctionSpec, wanted: FunctionSpec) -> bool:
     """Whether a deploy stops replicas for any other reason than a revoked secret or less access."""
     urgent: list[str] = []
@@ -110,14 +123,18 @@ def _find(
     backend: Connector, current: FunctionSettings, wanted: FunctionSettings
 ) -> list[UnsavedDatabase]:
     """Raises `FunkerError` if no router responds."""
-    if (
-        current.read_only
-        or temporary_owner(wanted.labels)
-        or "/" in disposable.paths_of(wanted.labels)
-    ):
+    if not _may_have_databases(current, wanted):
         return []
     status = router_status(backend).functions.get(current.name, FunctionStatus())
     return unsaved_databases(wanted, status.replicas)
+
+
+def _may_have_databases(current: FunctionSettings, wanted: FunctionSettings) -> bool:
+    return not (
+        current.read_only
+        or temporary_owner(wanted.labels)
+        or "/" in disposable.paths_of(wanted.labels)
+    )
 
 
 def _paths(databases: Iterable[UnsavedDatabase]) -> list[str]:

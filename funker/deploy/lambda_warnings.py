@@ -50,7 +50,7 @@ def tmp_warnings(
         return
     if not config.internet:
         cause = "of `--no-internet`"
-    elif not (_mentions_adapter(code[0]) or (config.isolation == "process" and not config.preload)):
+    elif not (_mentions_adapter(code[0]) or config.imports_per_call):
         cause = f"the Lambda adapter isn't in {source.handler_file}"
     elif not _allows_private_tmp():
         cause = "this machine allows no mount namespaces"

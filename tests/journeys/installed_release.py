@@ -152,7 +152,7 @@ class SwarmInstallation(Installation):
     def upgrade(self) -> None:
         if self.release not in since(FIRST_WITH_SUPPORTED_RUNTIME):
             self.new("down", "-y")
-            self.new("rebuild", "--outdated")
+            self.new("rebuild", "--outdated", "--force")
         super().upgrade()
 
     def move_to(self, environ: Mapping[str, str]) -> None:

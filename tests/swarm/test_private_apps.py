@@ -7,10 +7,12 @@ import itertools
 import json
 import urllib.error
 import urllib.request
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from funker.backends.swarm.services.network import (
+    PREVIEW_NETWORK,
     PRIVATE_NETWORK,
     SEPARATE_NETWORKS,
     STAGING_NETWORK,
@@ -211,6 +213,26 @@ def test_the_previews_of_two_projects_cannot_connect_to_each_other_s_apps(apps, 
         assert not apps.reaches(apps.function, f"{second}-7")
     finally:
         apps.funker("rm", "-y", f"{first}-7", f"{second}-7")
+
+
+def test_of_two_projects_that_deploy_at_once_at_most_one_gets_the_previews_network(apps, names):
+    projects = [names("first"), names("second")]
+
+    def deploy(project):
+        directory = apps.source.parent / project
+        directory.mkdir()
+        # The release command keeps both deploys between their check and their write.
+        write_project(directory, project, apps.function, source="../app", release_command="sleep 5")
+        return apps.funker("deploy", "--environment", "preview/7", cwd=directory)
+
+    try:
+        with ThreadPoolExecutor() as pool:
+            refused = [result for result in pool.map(deploy, projects) if result.code]
+        assert refused
+        assert all("Make it listen on 127.0.0.1" in result.stderr for result in refused)
+        assert sum(PREVIEW_NETWORK in apps.networks(f"{name}-7") for name in projects) <= 1
+    finally:
+        apps.funker("rm", "-y", *(f"{name}-7" for name in projects))
 
 
 def test_apps_and_their_release_commands_work_on_another_node_than_the_controller(

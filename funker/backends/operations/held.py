@@ -29,6 +29,8 @@ class HeldRecord:
     needs_recovery: bool
     #: See `OperationRecord.unverified`. Stored with the next phase.
     unverified: str = ""
+    #: See `OperationRecord.preview_project`.
+    preview_project: str = ""
     #: The number of nested blocks that use the record, in any thread.
     users: int = 0
     #: Passes a Ctrl-C on to the thread that uses the record.
@@ -68,7 +70,11 @@ class HeldRecord:
     def _save(self, phase: str, expires: float) -> None:
         while True:  # after a conflict, `stored` names the writer that has won
             record = replace(
-                self.stored(), phase=phase, expires=expires, unverified=self.unverified
+                self.stored(),
+                phase=phase,
+                expires=expires,
+                unverified=self.unverified,
+                preview_project=self.preview_project,
             )
             if self.store.save(record):
                 self.record = record
@@ -93,6 +99,14 @@ def enter_phase(function: str, phase: str) -> None:
     """Store a phase of `record.LEFT_BEHIND`. Raises `Overtaken` if the record is lost."""
     if (held := held_records.get().get(function)) and held.record.phase != phase:
         held.renew(phase)
+
+
+def announce_preview_project(function: str, project: str) -> None:
+    """Store `OperationRecord.preview_project`, if this command holds the function's record."""
+    for name in (function, function_of_canary(function)):
+        if (held := held_records.get().get(name)) and held.preview_project != project:
+            held.preview_project = project
+            held.renew()
 
 
 def swap_unverified(function: str, version: str) -> str:

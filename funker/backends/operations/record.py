@@ -74,6 +74,8 @@ class OperationRecord:
     deploy_id: str = ""
     #: The id of a version whose replicas nobody has seen start. It passes to the next holder.
     unverified: str = ""
+    #: The project for which the holder puts the function on the network of previews.
+    preview_project: str = ""
     #: Unix times on the holder's clock. `expires` is 0 once the holder has given up.
     started: float = 0.0
     expires: float = 1.0

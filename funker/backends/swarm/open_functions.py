@@ -21,7 +21,7 @@ from funker.backends.swarm.rollout.service_change import ServiceEdit
 from funker.backends.swarm.services import function_keys
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import FUNCTION_NETWORKS, NETWORK, network_names
-from funker.backends.swarm.services.separation import exposing_networks, separate
+from funker.backends.swarm.services.separation import exposing_networks, required_network, separate
 from funker.backends.swarm.services.service_reader import (
     has_key,
     networks_of,
@@ -59,12 +59,7 @@ def close(engine: Engine, operations: Operations) -> list[str]:
         restarts.apply_all(edits, wait=False)
         for edit in edits:
             _wait(edit)
-    return [
-        f"gave {name} a key: callers now need one, too"
-        if function.needs_key
-        else f"moved {name} off the network {NETWORK}: functions now reach it through the gateway"
-        for name, function in functions.items()
-    ]
+    return [*map(_describe_result, functions.values(), edits, strict=True)]
 
 
 def needs_key(service: Service, networks: Collection[str]) -> bool:
@@ -79,6 +74,18 @@ def needs_key(service: Service, networks: Collection[str]) -> bool:
         and not has_key(spec)
         and variables.get("FUNKER_ROUTER") != "direct"
         and bool(set(networks_of(spec)) & set(networks))
+    )
+
+
+def _describe_result(function: _OpenFunction, edit: ServiceEdit) -> str:
+    if function.needs_key:
+        return f"gave {edit.name} a key: callers now need one, too"
+    if required_network(edit.desired_spec) == NETWORK:
+        return (
+            f"{edit.name} has to listen on 127.0.0.1: another project's previews have the network"
+        )
+    return (
+        f"moved {edit.name} off the network {NETWORK}: functions now reach it through the gateway"
     )
 
 

@@ -27,6 +27,9 @@ def rebuild(
             "registry", "Push the new images to this registry. Default: the old images' registry."
         ),
     ] = None,
+    force: Annotated[
+        bool, typer.Option("--force", help="Rebuild even if that may delete a database.")
+    ] = False,
 ) -> None:
     """Update the runtime in deployed functions.
 
@@ -42,7 +45,7 @@ def rebuild(
     for name in names or _functions_to_rebuild(session, only_outdated=outdated):
         try:
             with output.progress():
-                deployment = renew_runtime(session, name, registry=registry)
+                deployment = renew_runtime(session, name, registry=registry, force=force)
         except FunkerError as error:  # continue with the other functions
             output.fail(error)
             code = code or error.exit_code

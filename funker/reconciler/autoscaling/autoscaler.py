@@ -345,7 +345,7 @@ class _ScaleState:
             last_call_s=status.last_call_s,
             slots=_planned_slots(function, status),
             one_shot=function.spec.isolation == "container",
-            imports_per_call=function.spec.isolation == "process" and not function.spec.preload,
+            imports_per_call=function.spec.imports_per_call,
             uses_reservations=status.visits,
             adopted=function.adopted is not None,
             has_local_data=function.has_local_data,

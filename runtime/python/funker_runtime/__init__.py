@@ -80,7 +80,7 @@ def handle(handler: Handler) -> NoReturn:
 
 
 def _imported_handler(handler: Handler, settings: Settings) -> Handler:
-    if settings.isolation == "process" and not settings.preload:
+    if settings.imports_per_call:
         raise SettingError(
             "`funker.handle` runs after the program's imports, which all calls of isolation "
             "`process` would share. Add `--preload`, or use `--isolation container`"

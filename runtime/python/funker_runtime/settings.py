@@ -148,6 +148,11 @@ class Settings(NamedTuple):
     drain_timeout: float = math.inf
 
     @property
+    def imports_per_call(self) -> bool:
+        """Whether each call's forked process imports the handler, and gets an empty /tmp."""
+        return self.isolation == "process" and not self.preload
+
+    @property
     def load_timeout_message(self) -> str:
         if self.server_port:
             path = self.health_path or DEFAULT_HEALTH_PATH

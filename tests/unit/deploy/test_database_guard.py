@@ -9,6 +9,7 @@ from funker.backends.models import DeployedFunction
 from funker.deploy.database_guard import (
     database_warnings,
     must_keep_databases,
+    require_no_silent_replicas,
     require_saved,
     stops_replicas,
 )
@@ -125,3 +126,21 @@ def test_a_database_counts_unless_it_is_disposable(replica, disposable, paths):
     spec = APP.changed(labels={"funker.disposable": disposable})
     found = unsaved_databases(spec, [ReplicaStatus(**replica)])
     assert [database.path for database in found] == paths
+
+
+@pytest.mark.parametrize(
+    ("settings", "running", "is_refused"),
+    [
+        ({}, 1, True),
+        ({"isolation": "process"}, 1, True),
+        ({"isolation": "container"}, 1, False),
+        ({"read_only": True}, 1, False),
+        ({"labels": {"funker.disposable": "/"}}, 1, False),
+        ({}, 0, False),
+    ],
+)
+def test_replicas_that_cannot_report_databases_may_have_one(settings, running, is_refused):
+    spec = APP.changed(**{"read_only": False} | settings)
+    function = DeployedFunction(spec=spec, wanted=1, running=running)
+    with pytest.raises(BackendError, match="too old") if is_refused else contextlib.nullcontext():
+        require_no_silent_replicas(function)

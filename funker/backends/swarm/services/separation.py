@@ -13,6 +13,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
+from funker.backends.operations.held import announce_preview_project
+from funker.backends.operations.store import OperationStore
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import NetworkAttachment, ServiceSpec
 from funker.backends.swarm.services.network import (
@@ -30,6 +32,7 @@ from funker.backends.swarm.services.service_reader import (
     networks_of,
     variables_of,
 )
+from funker.backends.swarm.services.store import SwarmStore
 from funker.protocol.defaults import LOOPBACK_ONLY_VARIABLE
 from funker.spec import environments
 from funker.spec.access import limited_http
@@ -74,7 +77,7 @@ def separate(engine: Engine, spec: ServiceSpec, *, removed_networks: Collection[
     container = spec["TaskTemplate"]["ContainerSpec"]
     with engine.errors():
         names = network_names(engine)
-        if required == PREVIEW_NETWORK and _projects_on(engine, required_id) - {_project(spec)}:
+        if required == PREVIEW_NETWORK and not _claim_for_project(engine, spec, required_id):
             required = NETWORK
             required_id = ensure_network(engine, subnet=None, removed_networks=removed_networks)
             container["Env"] = sorted([*container["Env"], f"{LOOPBACK_ONLY_VARIABLE}=1"])
@@ -88,10 +91,30 @@ def separate(engine: Engine, spec: ServiceSpec, *, removed_networks: Collection[
     container["Labels"] = {**(container.get("Labels") or {}), _NETWORK_LABEL: required}
 
 
+def _claim_for_project(engine: Engine, spec: ServiceSpec, network_id: str) -> bool:
+    """Claim the network of previews until the command ends. Return False if another project has it.
+
+    The service is written much later. So a command announces its project before the deciding
+    check, and of two simultaneous commands at least one sees the other.
+    """
+    project = _project(spec)
+    if not _projects_on(engine, network_id) - {project}:
+        announce_preview_project(spec["Name"], project)
+        if not _projects_on(engine, network_id) - {project}:
+            return True
+    announce_preview_project(spec["Name"], "")
+    return False
+
+
 def _projects_on(engine: Engine, network_id: str) -> set[str]:
-    """Return the projects that have a copy on this network."""
+    """Return the projects that have a copy on this network, or are about to."""
+    # In this order, because a command writes its service before it removes its record.
+    operations = OperationStore(SwarmStore(engine)).read().values()
     copies = engine.api.services(filters={"label": environments.LABEL})
-    return {_project(copy["Spec"]) for copy in copies if network_id in networks_of(copy["Spec"])}
+    return {
+        *(each.preview_project for each in operations if each.preview_project),
+        *(_project(copy["Spec"]) for copy in copies if network_id in networks_of(copy["Spec"])),
+    }
 
 
 def _project(spec: ServiceSpec) -> str:

@@ -34,7 +34,7 @@ def provide_tmp(settings: Settings) -> None:
 
     `funker.deploy.lambda_warnings` predicts the outcome.
     """
-    if settings.isolation == "process" and not settings.preload:
+    if settings.imports_per_call:
         return  # see `sandbox.emptied_tmp`
     from funker_runtime.sandbox import private_tmp
 
