@@ -18,6 +18,7 @@
 
 In a function's code:
 
+    @funker.function(retries=2)                          # defines a function, with its options
     @funker.typed                                        # validates with pydantic, also the result
     @funker.subscriber("orders.*")                       # handles these events
     @funker.after_fork                                   # runs in each new process, before its call
@@ -36,9 +37,10 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from funker import aio
+    from funker.client.decorated import function
     from funker.client.events import publish
     from funker.client.files import File
-    from funker.client.functions import Function, call, function, stream, submit
+    from funker.client.functions import Function, call, stream, submit
     from funker.client.groups import Group
     from funker.client.jobs import Job
     from funker.protocol.errors import (
@@ -173,7 +175,7 @@ _MODULES = {
     "Response": "funker.protocol.response",
     "call": "funker.client.functions",
     "from_lambda": "funker_runtime.sdk.aws_lambda.python_handler",
-    "function": "funker.client.functions",
+    "function": "funker.client.decorated",
     "handle": "funker_runtime",
     "stream": "funker.client.functions",
     "submit": "funker.client.functions",

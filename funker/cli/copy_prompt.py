@@ -70,6 +70,8 @@ def _editable(yaml: Any, omissions: Sequence[Omission]) -> Any:
     from funker.project.yaml_document import Document
 
     file = omissions[0].file
+    if omissions[0].is_in_decorator:
+        return None
     try:
         text = file.read_text("utf-8")
         if any(isinstance(token, AliasToken) for token in yaml.scan(text)):

@@ -6,7 +6,8 @@ them see the same settings:
     no argument              all functions of the project, or else the function in this directory
     a name or path           that function of its project, with the settings of the project's file
     a project's directory    its function of the same name, or else all its functions
-    any other source         one function, with the settings of the funker.yaml in its directory
+    any other source         one function, or those with `@funker.function`, with the settings of
+                             the funker.yaml in its directory
 
 Flags override the files. If nothing says what a source runs, its settings are detected.
 """
@@ -265,6 +266,8 @@ def _single_source(
     from funker.project.reader import Project, read_function
     from funker.spec.parse.build_options import SOURCE_FIELDS
 
+    if not request.image and (selection := _from_decorators(request, keep)):
+        return selection
     origin = _image_origin(request, request.image) if request.image else _source_origin(request)
     previous = keep.read([origin["name"]], "", "").get(origin["name"], Previous()) if keep else None
     if previous and request.image:
@@ -297,6 +300,44 @@ def _single_source(
     procfile = Path(origin["source"], "Procfile")
     project = Project(procfile, "", "", "", "", (), functions) if workers or request.prune else None
     return Selection(functions, project, findings="\n".join(describe(name, app)))
+
+
+def _from_decorators(request: Request, keep: Keep | None) -> Selection | None:
+    """Select the functions with `@funker.function`, unless the source is something else."""
+    from funker.project import decorated
+    from funker.project.kept_options import NO_REMOVALS, Previous
+    from funker.project.reader import Project, own_fields, read_function
+
+    source, *names = request.arguments or ["."]
+    if not os.path.exists(source):  # noqa: PTH110  # never raises
+        return None
+    settings = {**own_fields(source, os.environ), **request.flags, "source": source}
+    found = {each.name: each for each in decorated.functions_in(settings)}
+    if not found or _app_of(source, request.flags):
+        return None
+    names = [request.name] if request.name else names
+    if len(names) == 1 and "handler" in settings:  # as for any handler, the name is free
+        found = dict.fromkeys(names, *found.values())
+    if unknown := [name for name in names if name not in found]:
+        hint = f"It has {', '.join(found)}."
+        raise UsageError(f"{source} has no function {unknown[0]}", hint=hint)
+    if request.prune:
+        raise no_project_error("--prune")
+    names = [*dict.fromkeys(names or found)]
+    previous = keep.read(names, "", "") if keep else {}
+    functions = tuple(
+        read_function(
+            {"source": source, "name": name},
+            os.environ,
+            flags=request.flags,
+            previous=previous.get(name, Previous()) if keep else None,
+            removals=keep.removals if keep else NO_REMOVALS,
+            decorator=found[name].document,
+        )
+        for name in names
+    )
+    project = Project(Path(source), "", "", "", "", (), functions) if len(functions) > 1 else None
+    return Selection(functions, project, is_named=len(names) < len(found) or project is None)
 
 
 def _kept_fields(

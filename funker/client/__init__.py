@@ -1,6 +1,7 @@
 """The SDK for callers: `funker.call`, `funker.submit` and `funker.publish`. Needs only pyzmq.
 
-functions        `funker.call`, `funker.stream`, `funker.submit` and `funker.function`
+functions        `funker.call`, `funker.stream`, `funker.submit` and `funker.Function`
+decorated        `funker.function`, also as a decorator
 jobs             `funker.Job`: status, result, signals and cancellation of a background job
 groups           `funker.Group`: the jobs of `submit_many`
 files            `funker.File`: a reference to bytes that the controller stores

@@ -1,4 +1,4 @@
-"""The API for calling functions: `funker.call`, `stream`, `submit` and `function`."""
+"""The API for calling functions: `funker.call`, `stream`, `submit` and `Function`."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ def call(name: str, /, **kwargs: Any) -> Any:
     All keyword arguments go to the handler. The result is the handler's return value. Raises a
     `CallError`, which has a subclass for each kind of failure, also for a status of 400 or more.
     """
-    return function(name)(**kwargs)
+    return Function(name)(**kwargs)
 
 
 def stream(name: str, /, **kwargs: Any) -> Stream:
@@ -66,7 +66,7 @@ def stream(name: str, /, **kwargs: Any) -> Stream:
     All keyword arguments go to the handler. Use `for` or `async for`. Each chunk is a value that
     the handler has yielded. Exiting the loop early cancels the call.
     """
-    return function(name).stream(**kwargs)
+    return Function(name).stream(**kwargs)
 
 
 def submit(name: str, /, **kwargs: Any) -> Job:
@@ -78,30 +78,7 @@ def submit(name: str, /, **kwargs: Any) -> Job:
     All keyword arguments go to the handler. Returns as soon as the job is stored on disk. Raises a
     `CallError` if the job can't be stored.
     """
-    return function(name).submit(**kwargs)
-
-
-def function(
-    name: str,
-    /,
-    *,
-    timeout: float | None = None,
-    deadline: float | None = None,
-    idempotent: bool = False,
-    address: str = "",
-) -> Function:
-    """Return a callable for a function, with options that apply to all its calls.
-
-        add = funker.function("add", timeout=5, idempotent=True)
-        add(x=1, y=2)  # 3
-
-    - `timeout`: how many seconds the handler may run, capped by the function's own timeout.
-    - `deadline`: how many seconds to wait for the result, including time in the queue. The default
-      is `timeout` + 60, or else follows from the function's own timeout.
-    - `idempotent`: the call is safe to run twice, so retry it if its replica is lost.
-    - `address`: call the replica at "host" or "host:port" directly, without resolving the name.
-    """
-    return Function(name, timeout, deadline, idempotent, address)
+    return Function(name).submit(**kwargs)
 
 
 def is_stream_source(value: Any) -> bool:

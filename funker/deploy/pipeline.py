@@ -6,6 +6,7 @@ FunctionConfig -> Source -> image -> FunctionSpec
 from __future__ import annotations
 
 import os
+import threading
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
@@ -14,15 +15,21 @@ from funker.backends.models import PreparedImage
 from funker.deploy import typed_schema
 from funker.images.errors import SourceError
 from funker.images.source import git
+from funker.images.source.entrypoint import DEFAULT_HANDLER
+from funker.images.source.function_decorator import is_decorated
 from funker.images.source.handler_arguments import signature_of
-from funker.images.source.reader import Source
+from funker.images.source.reader import Source, name_of
 from funker.progress_log import report_progress, report_warning
 from funker.spec import FunctionConfig, FunctionSpec, SpecError, build_variables, startup_hints
 from funker.spec.environments import temporary_owner
 from funker.spec.labels import UNPUSHED_LABEL
 from funker.spec.parse.build_options import SOURCE_FIELDS, BuildOptions, parse_build_secret
+from funker.spec.parse.values import similar_name
 from funker.spec.settings_table import SETTINGS
 from funker.spec.web_defaults import with_server_defaults
+
+#: Lets one function of a source build the shared image, so that the others find it.
+_SHARED_BUILD_LOCK = threading.Lock()
 
 
 def open_source(
@@ -89,7 +96,12 @@ def build_spec(
         source = replace(source, is_for_development=bool(temporary_owner(config.labels)))
     config = without_calls(config)
     signature = signature_of(source, config)
-    image, has_push_failed = _prepare_image(config, source, backend)
+    is_shared = source is not None and backend.has_containers and is_decorated(source)
+    if source is not None and is_shared:
+        with _SHARED_BUILD_LOCK:
+            image, has_push_failed = _prepare_image(config, _for_all_handlers(source), backend)
+    else:
+        image, has_push_failed = _prepare_image(config, source, backend)
     config = config.changed(labels=_with_push_result(config.labels, has_failed=has_push_failed))
     # An image may have another runtime than Funker's, and a Dockerfile its own ENTRYPOINT.
     if config.secret_variables and (source is None or source.has_custom_dockerfile):
@@ -110,10 +122,18 @@ def build_spec(
     spec = config.changed(labels=config.labels | startup_hints.label(untried_hints)).with_image(
         image.image, name=name, image_name=image.image_name, platform=image.platform
     )
+    if source is not None and is_shared:
+        spec = spec.changed(handler=source.handler)
     if not any(mount.type == "volume" for mount in spec.mounts):
         return spec
     registry = backend.registry if config.registry is None else config.registry
     return backend.with_writable_volumes(spec, registry="" if has_push_failed else registry)
+
+
+def _for_all_handlers(source: Source) -> Source:
+    """Return the source of the image that its decorated functions share. A variable selects one."""
+    name = similar_name(name_of(source.location)) or "functions"
+    return replace(source, name=name, handler=DEFAULT_HANDLER, handler_file=None)
 
 
 def without_calls(config: FunctionConfig) -> FunctionConfig:

@@ -2,6 +2,7 @@
 
 reader               parses a project or a function's own settings file
 yaml_document        YAML with string values and source positions
+decorated            the functions and options of `@funker.function`
 merge                merges layers of settings
 build_settings       the settings of a Dockerfile's build, in Compose's forms
 copies               what `dev`, `run`, previews and environments get of production

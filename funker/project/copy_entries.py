@@ -25,6 +25,10 @@ class Omission(NamedTuple):
     resource: Resource
 
     @property
+    def is_in_decorator(self) -> bool:
+        return self.file.suffix == ".py"
+
+    @property
     def description(self) -> str:
         return f"the {self.resource.kind} {self.resource.name}"
 
@@ -87,7 +91,11 @@ def refusal(omissions: Sequence[Omission], entries: str) -> FileError:
     copy = f"the environment {path[1]}" if path[0] == "environments" else "`dev` and `run`"
     listed = dict.fromkeys(omission.description for omission in omissions)
     lines = [f"{file}: the entry for {copy} doesn't name these settings of production:", *listed]
-    lines += ["", "Add this to the file, with values of its own:", *entries.splitlines()]
+    addition = "Add this to the file, with values of its own:"
+    if omissions[0].is_in_decorator:
+        addition = "Add this to `@funker.function`, with values of its own:"
+        entries = f"{DEV}={with_placeholders(omissions)[DEV]!r}"
+    lines += ["", addition, *entries.splitlines()]
     return FileError(
         "\n".join(map(elide_middle, lines)),
         hint="To go without a setting, list its name in the entry under `drop`. To share it with "

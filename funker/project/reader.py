@@ -10,8 +10,8 @@
     environments:
       prod: {context: prod, suffix: -prod, shared: …, defaults: …, functions: …}
 
-Settings are applied in this order; later ones win: the defaults, the file in the function's own
-directory, the function's entry, the environment's defaults, its entry there, and options.
+Settings are applied in this order; later ones win: the function's decorator, the defaults, the file
+in its own directory, its entry, the environment's defaults, its entry there, and options.
 For `dev` and `run`, the `dev` sections follow in the same order, before the options.
 A preview, like `preview/42`, has the settings of the entry `preview`, if there is one.
 `copies` decides what these, and environments with a suffix, get of production.
@@ -33,7 +33,7 @@ from typing import Annotated, Any, Literal, NamedTuple
 from pydantic import BeforeValidator, Field
 
 from funker.images.source.address import is_git
-from funker.project import copies, kept_options, preview_settings
+from funker.project import copies, decorated, kept_options, preview_settings
 from funker.project.build_settings import COMPOSE_HINT, all_build_secrets, build_settings
 from funker.project.built import Built
 from funker.project.contents import Content, check_commands, contents_of
@@ -292,21 +292,21 @@ def read_function(
     removals: Removals = NO_REMOVALS,
     detected: Fields | None = None,
     ignored: Collection[str] = (),
+    decorator: Document | None = None,
 ) -> DesiredFunction:
     """Read a function outside of a project. `origin` has its `name`, and its `source` or `image`.
 
-    Later settings win: `detected` ones, those that a deploy keeps of the `previous` ones, the file
-    in the source's directory, and `flags`. Of all but the first, the `ignored` fields are left
-    out. Raises `FileError`, `TextError` or `SpecError`.
+    Later settings win: `detected` ones, those that a deploy keeps of the `previous` ones, the
+    `decorator`, the file in the source's directory, and `flags`. Of all but the first, the
+    `ignored` fields are left out. Raises `FileError`, `TextError` or `SpecError`.
     """
     flags = flags or {}
-    layers: list[_Layer] = []
-    own: dict[str, Any] = {}
+    layers = [_Layer(decorator, ())] if decorator else []
     variables = environ
     if "source" in origin and (file := function_settings_file(origin["source"])):
         document, variables = _open(file, environ)
         layers.append(_Layer(document, ()))
-        own = layers[0].settings(variables)
+    own = merged(*(layer.settings(variables) for layer in layers))
     outcome = Outcome(merged(own, flags))
     if previous is not None:
         applicable = {name: value for name, value in flags.items() if name not in ignored}
@@ -465,6 +465,9 @@ def read_project(
             function_document, function_variables = _open(function_file, environ)
             layers.insert(1, _Layer(function_document, ()))
             settings.insert(1, layers[1].settings(function_variables))
+        if decorator := _decorator_of(key, merged(*settings, *overrides)):
+            layers.insert(0, _Layer(decorator, ()))
+            settings.insert(0, layers[0].settings(variables))
         layers += entry_layers
         production = merged(*settings)
         volumes = copies.volumes_of(production)
@@ -530,6 +533,13 @@ def read_project(
         names if env_config.suffix else None,
         tuple(file.volumes),
     )
+
+
+def _decorator_of(key: str, settings: Fields) -> Document | None:
+    """Return the decorator of the entry's `handler`, or else of the function with its name."""
+    functions = decorated.functions_in(settings)
+    matches = (each.document for each in functions if "handler" in settings or each.name == key)
+    return next(matches, None)
 
 
 def _copy_of(
@@ -810,15 +820,17 @@ class _DevSections(NamedTuple):
             config = config.changed(labels=config.labels | internal)
         if target.names is not None:
             config = copies.with_own_calls(config, entries, target.names)
-        entry_path = (*_entry(self.layers), DEV)
         return function._replace(
             config=config,
             settings=fields,
             locate=partial(_located, layers, self.flags),
-            omissions=tuple(
-                Omission(self.layers[0].document.path, entry_path, each) for each in unnamed
-            ),
+            omissions=tuple(map(self._omission, unnamed)),
         )
+
+    def _omission(self, resource: copies.Resource) -> Omission:
+        """The entry belongs to the function's own in a project, or else to its last layer."""
+        layer = next((each for each in self.layers if "functions" in each.path), self.layers[-1])
+        return Omission(layer.document.path, (*layer.path, DEV), resource)
 
     def _applicable(self, entry: copies.Entry) -> copies.Entry:
         used = {name: value for name, value in entry.settings.items() if name not in self.ignored}

@@ -14,8 +14,8 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from ruamel.yaml import YAML
-from ruamel.yaml.error import MarkedYAMLError, YAMLError
-from ruamel.yaml.nodes import MappingNode, Node, ScalarNode
+from ruamel.yaml.error import FileMark, MarkedYAMLError, YAMLError
+from ruamel.yaml.nodes import MappingNode, Node, ScalarNode, SequenceNode
 from ruamel.yaml.scanner import Scanner
 
 from funker.protocol.errors import FunkerError
@@ -31,6 +31,7 @@ MAX_VALUES = 200_000
 MAX_DEPTH = 500
 
 _NULL = "tag:yaml.org,2002:null"
+_TEXT = "tag:yaml.org,2002:str"
 _MERGE = "tag:yaml.org,2002:merge"
 
 _NO_BREAK_SPACE = "\N{NO-BREAK SPACE}"
@@ -50,6 +51,13 @@ class Position(NamedTuple):
 
     line: int
     column: int
+
+
+class Written(NamedTuple):
+    """A value, and where a file of another format has it."""
+
+    value: Any
+    position: Position
 
 
 class _Scanner(Scanner):
@@ -109,6 +117,13 @@ class Document:
             raise FileError(f"{path}: invalid YAML: {error}") from None
         except RecursionError:
             raise FileError(f"{path}: nested too deeply") from None
+
+    @classmethod
+    def of(cls, path: Path, content: Written) -> Document:
+        """Return a document with the literals of a Python file. Raises `FileError`."""
+        document = cls(path, text="")
+        document.content = document._read(_node(content, content.position), ())
+        return document
 
     def replace_template(self, path: Path_, template: str) -> None:
         """Read the value at one of `templates` as if the file had this text there."""
@@ -209,6 +224,21 @@ class Document:
             if isinstance(item, MappingNode):
                 fields = self._read(item, path) | fields
         return fields
+
+
+def _node(value: Any, position: Position) -> Node:
+    """Return the node that YAML would give for a value. Any part of it may be `Written`."""
+    if isinstance(value, Written):
+        value, position = value
+    mark = FileMark("", 0, position.line - 1, position.column - 1)
+    if isinstance(value, dict):
+        pairs = [(_node(key, position), _node(item, position)) for key, item in value.items()]
+        return MappingNode(None, pairs, mark)
+    if isinstance(value, list | tuple | set):
+        items = sorted(value, key=str) if isinstance(value, set) else value
+        return SequenceNode(None, [_node(item, position) for item in items], mark)
+    text = str(value).lower() if isinstance(value, bool) else str(value)
+    return ScalarNode(_NULL if value is None else _TEXT, text, mark)
 
 
 def _position(node: Node) -> Position:

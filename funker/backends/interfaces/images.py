@@ -22,6 +22,10 @@ class ImageBuilder(Protocol):
         """The default registry for function images. Empty if images aren't pushed."""
 
     @property
+    def has_containers(self) -> bool:
+        """Whether it builds images. Otherwise it only copies the source."""
+
+    @property
     def requires_push(self) -> bool:
         """Whether a failed push to the default registry fails the deploy."""
 

@@ -10,6 +10,7 @@ entrypoint              detects the handler or program that a replica runs
 workspaces              finds the workspace files and local packages that a function needs
 handler_arguments       extracts the parameters of a Python handler
 decorators              finds out what a decorator does to those parameters
+function_decorator      finds the definitions with `@funker.function`
 python_modules          finds and parses a source's Python modules
 typed_usage             finds `funker.typed` in Python source (pure)
 unconverted_parameters  finds annotations that only hold with `funker.typed`

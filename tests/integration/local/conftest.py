@@ -231,7 +231,7 @@ class ForegroundCommand:
 
     def call(self, *words: str) -> Finished:
         """Run the `funker call` that the command has printed."""
-        (variable,) = re.findall(r"^  (FUNKER_STATE_DIR=\S+) funker call ", self.stderr, re.M)
+        (variable,) = {*re.findall(r"^  (FUNKER_STATE_DIR=\S+) funker call ", self.stderr, re.M)}
         name, _, value = variable.partition("=")
         return self.run("call", *words, **{name: value})
 

@@ -201,7 +201,7 @@ def test_every_keyword_of_call_goes_to_the_handler(direct: EchoTransport) -> Non
 
 
 def test_a_function_takes_keywords_or_one_value(direct: EchoTransport) -> None:
-    echo = functions.function("echo", timeout=5, idempotent=True)
+    echo = functions.Function("echo", timeout=5, idempotent=True)
     assert echo(x=1) == {"x": 1}
     assert echo() == {}
     assert echo(None) is None
@@ -212,18 +212,18 @@ def test_a_function_takes_keywords_or_one_value(direct: EchoTransport) -> None:
 
 
 async def test_a_function_can_be_awaited(direct: EchoTransport) -> None:
-    assert await functions.function("echo").aio(x=1) == {"x": 1}
-    assert await functions.function("echo").aio(b"x") == b"x"
+    assert await functions.Function("echo").aio(x=1) == {"x": 1}
+    assert await functions.Function("echo").aio(b"x") == b"x"
 
 
 def test_map_yields_results_in_the_order_of_the_values(direct: EchoTransport) -> None:
     values = [{"x": 1}, 2, b"3", [4]]
-    assert list(functions.function("echo").map(values, concurrency=2)) == values
-    assert list(functions.function("echo").map([])) == []
+    assert list(functions.Function("echo").map(values, concurrency=2)) == values
+    assert list(functions.Function("echo").map([])) == []
 
 
 def test_closing_a_map_cancels_its_running_calls(direct: EchoTransport) -> None:
-    results = functions.function("echo").map([1, 2, 3], concurrency=2)
+    results = functions.Function("echo").map([1, 2, 3], concurrency=2)
     assert next(results) == 1
     assert direct.cancel is not None
     assert not direct.cancel.is_set()

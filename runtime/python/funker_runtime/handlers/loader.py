@@ -57,6 +57,8 @@ def load(name: str) -> Handler:
         target = getattr(target, attribute)
     if not callable(target):
         raise HandlerError(f"handler {name!r} is a {type(target).__name__}, not callable")
+    if decorated := sys.modules.get("funker.client.decorated"):  # as for subscribers
+        target = decorated.definition_of(target)
     handler = prepare_handler(target)
     return subscribers.EventHandler(handler) if has_subscribers else handler  # type: ignore[union-attr]
 

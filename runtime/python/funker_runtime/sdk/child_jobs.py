@@ -207,7 +207,7 @@ def _submit_batch(
 
 
 def _submission(function: str | Function | Submission) -> Submission:
-    target = functions.function(function) if isinstance(function, str) else function
+    target = functions.Function(function) if isinstance(function, str) else function
     return target if isinstance(target, Submission) else target.later()
 
 

@@ -1,0 +1,76 @@
+"""Functions with `@funker.function` are deployed together, and call each other as objects."""
+
+from __future__ import annotations
+
+import json
+import runpy
+
+import pytest
+
+import funker
+import funker.testing
+
+APP = '''
+import funker
+
+@funker.function(isolation="process", retries=2)
+def add(x: int, y: int = 10) -> int:
+    """Add two numbers."""
+    return x + y
+
+@funker.function(isolation="none")
+async def keys(settings: dict) -> list:
+    return sorted(settings)
+
+@funker.function(isolation="none")
+def size(data: bytes) -> int:
+    return len(data)
+
+@funker.function(isolation="none")
+def calls():
+    return [
+        *(add(1, 2), add(1), add(1, y=3), add.submit(1, 4).result(), add.local(1, 5)),
+        *add.map([{"x": 1, "y": 6}]),
+        *(keys({"a": 1}), keys(settings={"b": 1}), size(b"abc"), size(data=b"abcd")),
+    ]
+'''
+RESULTS = [3, 11, 4, 5, 6, 7, ["a"], ["b"], 3, 4]
+
+
+def test_the_functions_of_a_file_are_deployed_and_keep_their_handlers(running_machine):
+    run, file = running_machine.funker.ok, running_machine.sources / "app.py"
+    file.write_text(APP.replace("retries=2", "retries=2, public=True"))
+    assert run("deploy", file).stdout.split() == ["add", "keys", "size", "calls"]
+    assert json.loads(run("call", "calls").stdout) == RESULTS
+    assert running_machine.backend.deployed()["add"].public
+
+    run("update", "add", "--timeout", "9s")
+    file.write_text(APP)
+    run("deploy", file, "add")
+    add = running_machine.backend.deployed()["add"]
+    assert (add.public, add.timeout, add.calls.retries) == (False, 9, 2)
+    assert run("call", "add", "x=2").stdout == "12\n"
+
+
+def test_dev_serves_all_functions_and_their_edits(command):
+    source = command.write("", "app")
+    (source / "handler.py").unlink()
+    (source / "tasks.py").write_text(APP)
+    command.start("dev", source)
+    command.wait_for_stderr("calls is up")
+    assert json.loads(command.call("calls").stdout) == RESULTS
+    (source / "tasks.py").write_text(APP.replace("x + y", "x * y"))
+    command.wait_for_stderr("add is up again")
+    assert command.call("add", "x=2").stdout == "20\n"
+
+
+def test_the_definitions_replace_their_functions_in_a_test(tmp_path):
+    (tmp_path / "app.py").write_text(APP.replace("add.submit(1, 4).result()", "5"))
+    app = runpy.run_path(str(tmp_path / "app.py"))
+    add = app["add"]
+    assert isinstance(add, funker.Function)
+    assert (add.name, add.__doc__, add.local(1)) == ("add", "Add two numbers.", 11)
+    with funker.testing.functions({name: app[name] for name in ("add", "keys", "size")}):
+        assert funker.testing.job(app["calls"]).value == RESULTS
+    with pytest.raises(TypeError, match="too many arguments"):
+        add(1, x=1)
