@@ -308,7 +308,9 @@ def _from_decorators(request: Request, keep: Keep | None) -> Selection | None:
     from funker.project.kept_options import NO_REMOVALS, Previous
     from funker.project.reader import Project, own_fields, read_function
 
-    source, *names = request.arguments or ["."]
+    # As in a project, names alone refer to the current directory.
+    has_source = bool(request.arguments) and is_source(request.arguments[0])
+    source, *names = request.arguments if has_source else [".", *request.arguments]
     if not os.path.exists(source):  # noqa: PTH110  # never raises
         return None
     settings = {**own_fields(source, os.environ), **request.flags, "source": source}
@@ -320,7 +322,7 @@ def _from_decorators(request: Request, keep: Keep | None) -> Selection | None:
         found = dict.fromkeys(names, *found.values())
     if unknown := [name for name in names if name not in found]:
         hint = f"It has {', '.join(found)}."
-        raise UsageError(f"{source} has no function {unknown[0]}", hint=hint)
+        raise UsageError(f"{Path(source).absolute()} has no function {unknown[0]}", hint=hint)
     if request.prune:
         raise no_project_error("--prune")
     names = [*dict.fromkeys(names or found)]

@@ -95,7 +95,7 @@ def test_a_source_that_says_what_it_runs_is_one_function(files):
 
 def test_a_name_or_a_handler_selects_one_function():
     write({"app.py": TWO})
-    assert [*select("app.py", "sum-all")] == ["sum-all"]
+    assert [*select("app.py", "sum-all")] == [*select("sum-all")] == ["sum-all"]
     assert select(".", "plus", handler="app:add")["plus"].config.calls.retries == 2
     with pytest.raises(UsageError, match="has no function plus"):
         select("app.py", "plus")
