@@ -4,12 +4,17 @@ from __future__ import annotations
 
 import json
 import runpy
+import shutil
+import subprocess
+import sys
+from pathlib import Path
 
 import pytest
 
 import funker
 import funker.testing
 
+EXAMPLES = Path(__file__).parents[3] / "examples"
 APP = '''
 import funker
 
@@ -50,6 +55,24 @@ def test_the_functions_of_a_file_are_deployed_and_keep_their_handlers(running_ma
     add = running_machine.backend.deployed()["add"]
     assert (add.public, add.timeout, add.calls.retries) == (False, 9, 2)
     assert run("call", "add", "x=2").stdout == "12\n"
+
+
+def test_the_album_example_returns_a_thumbnail_of_each_photo(running_machine, tmp_path):
+    running_machine.funker.ok("deploy", EXAMPLES / "album" / "album.py")
+    (tmp_path / "photos").mkdir()
+    for name in "ab":
+        shutil.copy(EXAMPLES / "thumbnail" / "picture.jpg", tmp_path / "photos" / f"{name}.jpg")
+    program = (EXAMPLES / "album" / "README.md").read_text().split("```")[1].removeprefix("python")
+    subprocess.run(
+        [sys.executable, "-c", program], env=running_machine.environ, cwd=tmp_path, check=True
+    )
+    thumbnails = {path.name: path.read_bytes()[:2] for path in tmp_path.glob("*.jpg")}
+    assert thumbnails == {"a-200.jpg": b"\xff\xd8", "b-200.jpg": b"\xff\xd8"}
+
+    (tmp_path / "photos" / "c.jpg").write_text("corrupt")
+    photos = sorted((tmp_path / "photos").iterdir())
+    mapped = running_machine.funker("map", "shrink", *photos, "--save-to", tmp_path / "small")
+    assert (mapped.code, len([*(tmp_path / "small").iterdir()])) == (1, 2)
 
 
 def test_dev_serves_all_functions_and_their_edits(command):
