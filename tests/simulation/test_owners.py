@@ -24,7 +24,7 @@ from tests.simulation.owner_world import (
 )
 
 SLEEPS = {**LABELS, "funker.scale.min": "0"}
-#: The count that the load needs.
+#: The count that the load needs. It differs from all in `COMMANDS`.
 NEEDED = 6
 #: Long enough for an update of all tasks, and for the delay of a scale-down.
 SETTLE_S = 100
@@ -37,7 +37,6 @@ COMMANDS = {
     "crashing service update": lambda swarm: swarm.update(version=CRASHES),
     "rollback": lambda swarm: swarm.roll_back(),
     "scale": lambda swarm: swarm.update(replicas=1),
-    "scale to the needed count": lambda swarm: swarm.update(replicas=NEEDED),
     "scale to 0": lambda swarm: swarm.update(replicas=0),
     "removing the label": lambda swarm: swarm.update(labels={}),
 }
@@ -88,7 +87,7 @@ def test_each_command_of_the_owner_works_as_without_funker(create, command, stat
         world.run(30).start_reconciler()
     check_like_plain(world)
     world.command(COMMANDS["removing the label"]).run(10)
-    # With `funker.scale.min=0`, a count of 0 for a sleeping service means sleep.
+    # Swarm shows no difference between a sleeping service and one that is then scaled to 0.
     is_invisible = (command, state) == ("scale to 0", "asleep")
     assert world.swarm.replicas == (2 if is_invisible else world.plain.replicas)
 
@@ -186,7 +185,7 @@ def deploy_image(swarm):
 @pytest.mark.parametrize(
     ("write", "minimum"),
     [
-        (lambda swarm: swarm.update(), NEEDED),
+        (lambda swarm: swarm.update(), 2),
         (deploy_image, NEEDED),
         (lambda swarm: swarm.update(version="v3"), 2),
         (lambda swarm: swarm.update(labels={**LABELS, "team": "shop"}), 2),
@@ -194,7 +193,7 @@ def deploy_image(swarm):
         (lambda swarm: Services(swarm.engine).replace_spec(swarm.service, swarm.spec), 2),
     ],
 )
-def test_a_repeated_count_is_the_owner_s_only_if_the_write_may_be_about_it(create, write, minimum):
+def test_a_repeated_count_is_the_owner_s_only_in_a_deploy_of_a_stack(create, write, minimum):
     world = create("loaded")
     write(world.swarm)
     world.run(SETTLE_S).load = 0
@@ -202,7 +201,7 @@ def test_a_repeated_count_is_the_owner_s_only_if_the_write_may_be_about_it(creat
 
 
 def test_a_rollback_undoes_a_repeated_count(create):
-    world = create("loaded").command(COMMANDS["scale to the needed count"]).run(10)
+    world = create("loaded").command(deploy_image).run(10)
     check_like_plain(world.command(COMMANDS["rollback"]))
 
 
@@ -213,21 +212,6 @@ def test_an_update_that_changes_nothing_takes_no_replica_from_the_owner_s_count(
     world.run(10).swarm.update()
     world.run(10).swarm.update(labels={})
     assert world.run(10).swarm.replicas == 2
-
-
-def test_a_count_of_0_stops_a_service_that_funker_has_at_0_each_time(create):
-    """Without `funker.scale.min=0`, that is a sleeping companion."""
-    world = create("loaded")
-    swarm = world.swarm
-    world.stop_reconciler()
-    Services(swarm.engine).set_replicas_if(swarm.service, 0, lambda _: True)
-    swarm.update(replicas=0)
-    owners.set_count(swarm.engine, copy.deepcopy(swarm.service), None)
-    swarm.update(replicas=0)
-    world.start_reconciler()
-    assert world.run(20).counts[-10:] == [0] * 10
-    swarm.update(replicas=1)
-    assert world.run(20).swarm.replicas == NEEDED
 
 
 def test_a_paused_update_stays_paused_and_can_be_rolled_back(create):

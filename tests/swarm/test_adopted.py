@@ -881,16 +881,6 @@ def test_an_owner_s_command_works_as_without_funker(swarm, command, state):
 
 
 @concurrent
-def test_docker_s_scale_to_the_count_that_funker_has_set_makes_it_the_owner_s(swarm):
-    with owned_app(swarm, "loaded") as (web, _, load):
-        swarm.docker("service", "scale", "--detach", f"{web.name}={LOADED_REPLICAS}")
-        assert_stays_true(lambda: web.replicas == LOADED_REPLICAS, "its count", seconds=3)
-        load.close()
-        web.update("--label-rm=funker.enable")
-        assert_stays_true(lambda: web.replicas == LOADED_REPLICAS, "its count", seconds=10)
-
-
-@concurrent
 def test_funker_scale_0_stops_a_service_that_a_request_would_wake(swarm):
     with web_app(swarm, "held", SLEEPS) as web:
         web.wait_until_proxied()

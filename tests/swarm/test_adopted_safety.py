@@ -672,7 +672,7 @@ def test_a_broken_update_during_sleep_loses_no_request_and_ends_as_docker_s_roll
 
 
 @concurrent
-def test_docker_s_scale_to_0_stops_a_sleeping_companion_unlike_an_update(swarm):
+def test_funker_scale_0_stops_a_sleeping_companion_unlike_an_update_that_changes_nothing(swarm):
     stack = unique("notes")
     services = {
         "web": site(f"{stack}_web", {"funker.needs": "db"}),
@@ -680,10 +680,10 @@ def test_docker_s_scale_to_0_stops_a_sleeping_companion_unlike_an_update(swarm):
     }
     with swarm.stack(stack, **services) as (web, db):
         db.wait_until_asleep()
-        db.update("--label-add=team=notes")
+        db.update()
         assert web.request().status == 200
         db.wait_until_asleep()
-        swarm.docker("service", "scale", "--detach", f"{db.name}=0")
+        swarm.funker.ok("scale", f"{db.name}=0")
         with db.staying_asleep():
             assert web.request(timeout=5).status != 200
             web.wait_for_ls_message(f"Start it with `funker scale {db.name}=1`")

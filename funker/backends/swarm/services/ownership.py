@@ -4,8 +4,8 @@ Swarm keeps one spec and one previous spec, and each replica count that Funker w
 `Ownership` has what that would lose. Invariants:
 
 - Funker announces each spec in `planned` before it writes it. All other writes are the owner's.
-- `docker service update` repeats any count, so a write that keeps the count and changes something
-  else says nothing about it. `_repeated_count` has the exceptions.
+- `docker service update` repeats any count, so a write that keeps the count says nothing about it,
+  unless it deploys a stack's new image.
 - `follow` depends only on the stored state and the service, so all processes get the same result.
 """
 
@@ -106,15 +106,12 @@ def follow(known: Ownership | None, service: Service) -> Ownership:
     marks = current, before = mark_of(service["Spec"]), mark_of(previous) if previous else None
     index = service["Version"]["Index"]
     known = known or Ownership(replicas=current.replicas)
+    if marks == known.seen or index < known.index:
+        return known
     status = service.get("UpdateStatus") or {}
     is_rollback = _update_state(service).startswith("rollback")
     written_at = unix_time(status.get("StartedAt") or service["UpdatedAt"])
     by_owner = {"written_at": written_at, "is_rollback": is_rollback}
-    # A write changes the marks, unless both are the same. Then it resets the status of the update.
-    is_reset = written_at != known.written_at if is_rollback else not status
-    is_rewritten = current == before and index > known.index and is_reset
-    if index < known.index or (marks == known.seen and not is_rewritten):
-        return known
     if known.seen is None:
         count = before.replicas if before and known.replicas is not None else None
         pinned_at = _pinned_at(service["Spec"])
@@ -162,8 +159,8 @@ def _after_owner_s_writes(
     later_count = (
         later.replicas if later and later.replicas != (earlier or last).replicas else count
     )
-    if previous and desired_replicas(previous) == current.replicas and not is_rollback:
-        later_count = _repeated_count(service["Spec"], previous, later_count)
+    if previous and not is_rollback and _stack_image(previous) != _stack_image(service["Spec"]):
+        later_count = current.replicas  # only `docker stack deploy` changes it, and writes a count
     return known.changed(
         replicas=count if is_rollback else later_count,
         pinned_at=_pinned_at(service["Spec"]),
@@ -174,20 +171,8 @@ def _after_owner_s_writes(
     )
 
 
-def _repeated_count(spec: ServiceSpec, previous: ServiceSpec, known: int | None) -> int | None:
-    """Return the owner's count after a write that has kept the service's count.
-
-    A write that changes nothing is how `docker service scale` to that count appears, but also an
-    update to the same image. Swarm can't tell them apart, so the count may stop the service or
-    raise the known count, but never lower it. The same holds for a deploy of a stack's new image.
-    """
-    labels = spec.get("Labels") or {}
-    is_deploy = labels.get(STACK_IMAGE) != (previous.get("Labels") or {}).get(STACK_IMAGE)
-    if not (is_deploy or mark_of(spec) == mark_of(previous)):
-        return known
-    if replicas := desired_replicas(spec):
-        return max(replicas, known or 0)
-    return known if read_labels(labels).scale.get("min") == 0 else 0
+def _stack_image(spec: ServiceSpec) -> str | None:
+    return (spec.get("Labels") or {}).get(STACK_IMAGE)
 
 
 def _pinned_at(spec: ServiceSpec | dict[str, Any]) -> int | None:
