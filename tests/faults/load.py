@@ -27,6 +27,7 @@ from typing import Any
 
 import funker
 from funker.client import jobs_api
+from funker.client.builtin_request import BuiltinRequest
 from funker.client.events import build_event
 from funker.client.jobs import FINAL, decode_job_result, send_jobs_request
 from funker.client.transport import ticket_policy, ticketed
@@ -206,7 +207,7 @@ class Submitters(Callers):
         while len(self._pending) > MAX_PENDING_JOBS:
             self._await(self._pending.popleft())
 
-    def _request(self, request: dict[str, Any]):
+    def _request(self, request: BuiltinRequest[Any]):
         return self._with_retries(lambda: send_jobs_request(request))
 
     def _with_retries(self, send: Callable[[], Any]):
@@ -229,7 +230,7 @@ class Submitters(Callers):
 
     def _record_final_state(self, ended: tuple[str, str, str]) -> None:
         key, id, state = ended
-        job = self._request({"do": "inspect", "id": id})
+        job = self._request(BuiltinRequest("funker.jobs", "inspect", id=id))
         if job["state"] != state:
             self._record(what="outcome", key=key, code=f"{state}, then {job['state']}")
         at = datetime.fromisoformat(job["ended_at"]).timestamp() + 0.001  # whole milliseconds

@@ -16,6 +16,7 @@ import pytest
 
 import funker
 from funker.backends.local.control_plane.controller_process import controller_processes
+from funker.client import jobs_api
 from funker.client.jobs import send_jobs_request
 from funker.jobs.queue.store import NewJob, Store
 from tests.integration.jobs.test_jobs import kill_job_service, run_counts, runs_dir
@@ -121,7 +122,7 @@ def test_submitting_waits_while_the_database_is_read_only(
     with read_only(running_machine.state.jobs):
         kill_job_service(running_machine)
         with pytest.raises(funker.CallError) as refused:
-            send_jobs_request({"do": "submit", "function": "note", "value": {"n": 2}}, deadline=3)
+            send_jobs_request(jobs_api.submit("note", b'{"n": 2}', "application/json"), deadline=3)
         assert refused.value.code in ("deadline_exceeded", "router_unavailable", "queue_full")
         assert running_machine.call("note", runs_dir=str(runs_dir), n=4) == 4
 

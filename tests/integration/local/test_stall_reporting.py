@@ -15,6 +15,7 @@ from urllib.request import Request, urlopen
 import pytest
 
 from funker.admin import dashboard_api
+from funker.client.builtin_request import BuiltinRequest
 from funker.client.call_encoding import decode_result
 from funker.client.jobs import build_jobs_call
 from funker.jobs.queue.scheduling.selection import RESERVED_BYTES
@@ -129,7 +130,7 @@ def test_jobs_that_are_due_and_don_t_start_are_reported(monitor, request, tmp_pa
     machine.deploy(code, "slow", isolation="none", slots=16, replicas=1, timeout=600)
     request.addfinalizer(lambda: machine.backend.remove("slow"))
     request.addfinalizer(end.touch)  # runs first, because the removal waits for running jobs
-    fields = {"do": "submit", "function": "slow", "value": {"data": "x" * LARGE}}
+    fields = BuiltinRequest("funker.jobs", "submit", function="slow", value={"data": "x" * LARGE})
     with machine.backend.transport() as transport:
         ids = [
             decode_result(transport.run(build_jobs_call(fields)))["id"]
