@@ -33,10 +33,12 @@ class File:
 
     `source` is a path, `bytes`, or a binary stream. `name` defaults to the source's, and
     `content_type` follows from the name. A handler's file is uploaded at once, so its source may be
-    temporary. Any other is uploaded when it is first sent. Only a reference travels with a call,
-    and the receiver downloads the bytes that it reads.
+    temporary. Any other is uploaded when it is first sent, and a source of more than 1 MiB must not
+    change until then. Only a reference travels with a call, and the receiver downloads the bytes
+    that it reads.
 
-    A file is also a path, as in `open(file)`. Raises `OSError` if the source can't be read.
+    A file is also a path, as in `open(file)`. Raises `OSError` if the source can't be read, and
+    `ValueError` for a stream that is at its end.
     """
 
     #: Tells `funker.util.typed_json`, which can't import this class, to send `reference()`.
@@ -53,6 +55,8 @@ class File:
     #: Opens the source, until the file is uploaded.
     _open_source: Callable[[], IO[bytes]] | None = None
     _path: Path | None = None
+    #: What `_stamp_of` returned for `_path` when that had the file's bytes.
+    _stamp: tuple[int, ...] | None = None
 
     def __init__(
         self,
@@ -73,10 +77,13 @@ class File:
             path = Path(source).absolute()
             with path.open("rb") as stream:
                 self._describe(path.name if name is None else name, content_type, _size_of(stream))
-                if not self.size:  # such as a pipe, which can be read only once
+                # A pipe has no size, and can be read only once. A small file can be rewritten too
+                # quickly for its times to change.
+                if self.size <= CHUNK_BYTES:
                     self._take_stream(stream, is_in_handler=is_in_handler)
                     return
-            self._path = None if is_in_handler else path
+            if not is_in_handler:
+                self._path, self._stamp = path, _stamp_of(path)
             self._source = source  # the download of another `File` ends with that object
             self._open_source = lambda: path.open("rb")
         else:
@@ -84,12 +91,20 @@ class File:
             default_name = own_name if isinstance(own_name, str) else ""
             self._describe(default_name if name is None else name, content_type, 0)
             self._take_stream(source, is_in_handler=is_in_handler)
+            if (
+                not self.size
+                and hasattr(source, "seekable")
+                and source.seekable()
+                and source.tell()
+            ):
+                raise ValueError("the stream is at its end. Call `seek(0)` on it first")
         if is_in_handler:
             self.reference()
 
     def open(self) -> IO[bytes]:
         """Open the file for reading. It can seek, and raises a `CallError` if it has expired."""
         if (open_source := self._open_source) is not None:
+            self._require_unchanged()
             return open_source()
         download = file_transfer.Download(
             self._run or file_transfer.default_run(), self.reference()
@@ -104,17 +119,25 @@ class File:
         return self.read_bytes().decode(encoding)
 
     def save(self, path: str | os.PathLike[str], /) -> Path:
-        """Write the file to a path, or under its name into a directory. Returns the new path."""
+        """Write the file to a path, or under its name into a directory. Returns the new path.
+
+        A directory exists, or ends with a slash. The sender has chosen the name, so this raises
+        `FileExistsError` if the directory has another file of that name.
+        """
+        import filecmp
         import shutil
         from pathlib import Path
 
         target = Path(path)
-        if target.is_dir():
+        if is_directory := target.is_dir() or os.fspath(path).endswith("/"):
+            target.mkdir(parents=True, exist_ok=True)
             target /= self.name or "file"
         partial = target.with_name(f".funker-{os.urandom(8).hex()}")
         try:
             with self.open() as stream, partial.open("xb") as copy:
                 shutil.copyfileobj(stream, copy, CHUNK_BYTES)
+            if is_directory and target.exists() and not filecmp.cmp(partial, target, shallow=False):
+                raise FileExistsError(f"{target} exists. To replace it, save to that very path")
             return partial.replace(target)
         finally:
             partial.unlink(missing_ok=True)
@@ -131,18 +154,22 @@ class File:
                 directory = tempfile.mkdtemp(prefix="funker-file-")
                 weakref.finalize(self, shutil.rmtree, directory, ignore_errors=True)
                 self._path = self.save(directory)
+                os.utime(self._path, (0, 0))  # so that even an immediate write changes the time
+                self._stamp = _stamp_of(self._path)
             return self._path
 
     def reference(self, run: Run | None = None) -> Reference:
         """Upload the file unless it is stored, and return the JSON object that stands for it.
 
         Whoever has that object can read the file. Raises `PayloadTooLarge` above the controller's
-        limits, or another `CallError`.
+        limits, another `CallError`, or `ValueError` if the file at `path` has changed.
         """
         with self._lock:
             if self._reference is None:
                 with self.open() as stream:
-                    return self._upload(stream, run)
+                    self._upload(stream, run)
+            self._require_unchanged()
+            assert self._reference is not None
             return self._reference.copy()
 
     def __fspath__(self) -> str:
@@ -222,6 +249,11 @@ class File:
         is_valid = content_type and content_type.isascii() and content_type.isprintable()
         self.content_type = content_type[:MAX_NAME_BYTES] if content_type and is_valid else BYTES
 
+    def _require_unchanged(self) -> None:
+        """Refuse to send other bytes than the file had, or than the program sees at `path`."""
+        if self._path and _stamp_of(self._path) not in (self._stamp, None):
+            raise ValueError(f"{self._path} has changed. Make a new `funker.File` of it")
+
     def _take_stream(self, stream: IO[bytes], *, is_in_handler: bool) -> None:
         """Read a stream to its end, because its owner may close it next."""
         if is_in_handler:
@@ -239,7 +271,7 @@ class File:
             self.size = copy.tell()
         self._open_source = lambda: path.open("rb")
 
-    def _upload(self, stream: IO[bytes], run: Run | None) -> Reference:
+    def _upload(self, stream: IO[bytes], run: Run | None) -> None:
         self._run = run or file_transfer.replaced_run()
         self._reference = file_transfer.upload(
             self._run or file_transfer.default_run(),
@@ -250,11 +282,19 @@ class File:
         )
         self.size = self._reference["size"]
         self._open_source = None
-        return self._reference.copy()
 
 
 def _reference_of(file: File) -> Reference:
     return file.reference()
+
+
+def _stamp_of(path: Path) -> tuple[int, ...] | None:
+    """Return what changes when a file is written or replaced, or None if it is gone."""
+    try:
+        status = path.stat()
+    except FileNotFoundError:
+        return None
+    return status.st_ino, status.st_size, status.st_mtime_ns
 
 
 def _size_of(stream: IO[bytes]) -> int:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import filecmp
 import json
 import math
 import time
@@ -37,8 +38,9 @@ def print_group(
             replies[reply["index"]] = reply
             show(len(replies), size)
     failed = 0
+    saved: set[Path] = set()
     for index in sorted(replies):
-        line = _line(replies[index], _saver(save_to, index, connect))
+        line = _line(replies[index], _saver(save_to, index, connect, saved))
         failed += "error" in line
         output.data(
             f"{json.dumps(line, ensure_ascii=False)}\n".encode(errors="backslashreplace").decode()
@@ -65,7 +67,7 @@ def _line(reply: dict[str, Any], convert: Callable[[dict[str, Any]], Any]) -> di
 
 
 def _saver(
-    directory: Path | None, index: int, connect: call_files.Connect
+    directory: Path | None, index: int, connect: call_files.Connect, saved: set[Path]
 ) -> Callable[[dict[str, Any]], Any]:
     def convert(fields: dict[str, Any]) -> Any:
         if directory is None or not is_reference(fields):
@@ -75,9 +77,14 @@ def _saver(
             try:
                 directory.mkdir(parents=True, exist_ok=True)
                 path = directory / (file.name or str(index))
-                while path.exists():  # results may share a name, and nothing is overwritten
+                # Results may share a name, and nothing is overwritten. After a retry of the group,
+                # the earlier results are there already.
+                while path in saved or (
+                    path.exists() and not filecmp.cmp(file, path, shallow=False)
+                ):
                     path = path.with_name(f"{index}-{path.name}")
-                return str(file.save(path))
+                saved.add(path)
+                return str(path if path.exists() else file.save(path))
             except OSError as error:
                 raise UsageError(f"can't save into {directory}: {error.strerror}") from None
 

@@ -152,6 +152,12 @@ def test_http_clients_upload_and_download(site: Site, function: str, data: bytes
     assert site.curl(copy["url"]) == (200, data)
 
 
+@pytest.mark.parametrize("function", ["look", "typed"])
+def test_two_uploads_for_one_file_are_refused(site: Site, function: str, tmp_path: Path) -> None:
+    (path := tmp_path / "a.png").write_bytes(SMALL)
+    assert site.curl(f"/function/{function}", *["-F", f"photo=@{path}"] * 2)[0] == 400
+
+
 def test_the_result_of_an_asynchronous_request_has_its_files(site: Site, tmp_path: Path) -> None:
     (path := tmp_path / "a.png").write_bytes(SMALL)
 

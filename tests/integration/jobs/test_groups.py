@@ -144,3 +144,6 @@ def test_the_command_line_maps_lines_and_files(site: Site, tmp_path: Path) -> No
     mapped = site.funker.ok("map", "part", *paths, "n=2", "--save-to", tmp_path / "out")
     saved = [Path(json.loads(line)["value"]) for line in mapped.stdout.splitlines()]
     assert [path.read_text() for path in saved] == ["aa", "bb"]
+    id = mapped.stderr.partition("the group ")[2][:32]
+    again = site.funker.ok("jobs", "result", id, "--save-to", tmp_path / "out")
+    assert (again.stdout, {*(tmp_path / "out").iterdir()}) == (mapped.stdout, {*saved})

@@ -71,7 +71,7 @@ def test_a_replay_that_makes_the_same_file_repeats_no_effect() -> None:
 def test_an_argument_never_names_a_file_of_the_function(value: object) -> None:
     with (
         funker.testing.functions(upper=upper),
-        pytest.raises(funker.BadRequest, match="text must be a file"),
+        pytest.raises(funker.BadRequest, match="text must be one file"),
     ):
         funker.call("upper", text=value)
 
@@ -79,3 +79,48 @@ def test_an_argument_never_names_a_file_of_the_function(value: object) -> None:
 @pytest.mark.parametrize("name", ["../../a", "/etc/a", "..\\a", "..", "a\0", "ü" * 300, "\ud800"])
 def test_a_sender_s_name_stays_within_the_directory(name: str, tmp_path: Path) -> None:
     assert funker.File(b"", name=name).save(tmp_path).parent == tmp_path
+
+
+def test_a_small_file_keeps_the_bytes_that_its_source_had(tmp_path: Path) -> None:
+    files = []
+    for number in range(3):
+        (tmp_path / "scratch").write_text(str(number))
+        files.append(funker.File(tmp_path / "scratch"))
+    (tmp_path / "scratch").unlink()
+    with funker.testing.functions(upper=upper):
+        results = funker.function("upper").map(files)
+        assert [file.read_text() for file in results] == ["0", "1", "2"]
+
+
+def test_a_large_file_is_not_sent_if_its_source_has_changed(tmp_path: Path) -> None:
+    (path := tmp_path / "scratch").write_bytes(b"a" * 2_000_000)
+    file = funker.File(path)
+    path.write_bytes(b"b" * 2_000_000)
+    with funker.testing.functions(upper=upper), pytest.raises(ValueError, match="has changed"):
+        file.reference()
+
+
+def test_a_file_that_was_edited_in_place_is_not_passed_on_without_the_edit() -> None:
+    def edit(text: funker.File) -> funker.File:
+        text.path.write_bytes(b"ABC")
+        return text
+
+    with funker.testing.functions(edit=edit), pytest.raises(funker.CallError, match="has changed"):
+        funker.call("edit", text=funker.File(b"abc"))
+
+
+def test_a_stream_that_was_not_rewound_is_no_empty_file() -> None:
+    stream = io.BytesIO()
+    assert funker.File(stream).size == 0
+    stream.write(b"abc")
+    with pytest.raises(ValueError, match="seek"):
+        funker.File(stream)
+
+
+def test_saving_into_a_directory_replaces_no_other_file(tmp_path: Path) -> None:
+    for _ in range(2):
+        path = funker.File(b"a", name="x").save(f"{tmp_path}/new/")
+    with pytest.raises(FileExistsError):
+        funker.File(b"b", name="x").save(tmp_path / "new")
+    assert ([*(tmp_path / "new").iterdir()], path.read_bytes()) == ([path], b"a")
+    assert funker.File(b"b").save(path).read_bytes() == b"b"

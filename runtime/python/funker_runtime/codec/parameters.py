@@ -136,7 +136,9 @@ class Parameters:
         is_whole = len(texts) == 1 and (
             isinstance(last, list) or (last is None and plain.is_optional)
         )
-        if plain.cls not in COLLECTIONS or is_whole:
+        # Of a repeated text the last one counts, but several uploads don't fit one parameter.
+        has_uploads = len(texts) > 1 and not isinstance(texts[-1], str)
+        if is_whole or not (plain.cls in COLLECTIONS or has_uploads):
             return last
         return [parse(text, plain.items) for text in texts]
 

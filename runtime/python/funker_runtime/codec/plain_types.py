@@ -25,7 +25,7 @@ SCALARS = {
     "datetime.datetime": "a time, such as 2030-12-31T09:30:00Z",
     "datetime.time": "a time of day, such as 09:30",
     "datetime.timedelta": "a duration, such as P1DT30M",
-    FILE: "a file",
+    FILE: "one file: a `funker.File`, an upload, or `@PATH` on the command line",
 }
 COLLECTIONS = (list, tuple, set, frozenset)
 
