@@ -68,7 +68,9 @@ def scheduled_function(harness: Harness, name: str) -> Iterator[None]:
     directory.mkdir()
     (directory / ledger.RUNS).touch()
     schedule = Triggers(schedule=f"@every {SCHEDULE_INTERVAL_S}s", missed="all")
-    harness.deploy(name, ledger=directory, isolation="process", replicas=1, triggers=schedule)
+    harness.deploy(
+        name, ledger=directory, isolation="process", preload=True, replicas=1, triggers=schedule
+    )
     try:
         yield
         load_ended_at, last = time.time(), None

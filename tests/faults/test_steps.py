@@ -129,7 +129,9 @@ def test_no_step_runs_twice_and_each_job_ends_or_names_its_step(
     shutil.copy(load.__file__, tmp_path / "load.py")
     harness.clear_ledger()
     source = read_source(tmp_path, name=name)
-    harness.deploy(name, source=source, isolation=isolation, replicas=4)
+    harness.deploy(
+        name, source=source, isolation=isolation, preload=isolation == "process", replicas=4
+    )
     keys = {}
     with harness.backend.transport() as transport:
         for number in range(count):
