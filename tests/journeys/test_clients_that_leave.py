@@ -69,7 +69,7 @@ KINDS = {
     ),
     "javascript": ("handler.mjs", JAVASCRIPT, ["--isolation=none"]),
     "server": ("app.py", PYTHON + SERVER, ["--command=python3 app.py", "--port=8000"]),
-    "process": ("handler.py", PLAIN, ["--isolation=process"]),
+    "process": ("handler.py", PLAIN, ["--isolation=process", "--preload"]),
 }
 
 
