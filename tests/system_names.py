@@ -16,13 +16,13 @@ PORTABLE = {
         pread read readlink register_at_fork rename rmdir scandir set_blocking set_inheritable
         setpgid setsid stat stat_result statvfs strerror sysconf truncate uname unlink urandom utime
         wait4 waitpid waitstatus_to_exitcode walk write get_terminal_size terminal_size
-        O_NONBLOCK ST_RDONLY W_OK chroot curdir execvp openpty
+        O_NONBLOCK ST_RDONLY W_OK chroot curdir execvp openpty PathLike
     """,
     "select": "select",
     "signal": """
         NSIG SIGCHLD SIGHUP SIGINT SIGKILL SIGPIPE SIGSTOP SIGTERM SIGURG SIGXFSZ SIG_BLOCK SIG_DFL
         SIG_IGN SIG_UNBLOCK Signals default_int_handler getsignal pause pthread_sigmask
-        set_wakeup_fd signal SIGCONT SIGQUIT SIGWINCH
+        set_wakeup_fd signal SIGCONT SIGQUIT SIGWINCH ITIMER_REAL SIGALRM alarm setitimer
     """,
     "socket": """
         AF_INET AF_INET6 AF_UNIX CMSG_LEN IPPROTO_ICMP IPPROTO_TCP MSG_DONTWAIT MSG_PEEK SCM_RIGHTS
