@@ -44,6 +44,7 @@ REFUSING = {
     "replay": "replay 0123456789abcdef0123456789abcdef",
     "open": "open --no-browser",
     "submit": "submit echo key=1",
+    "map": "map echo key=1",
     "publish": "publish order.new",
     "jobs ls": "jobs ls",
     "jobs run": "jobs run echo",

@@ -34,6 +34,8 @@ EXEMPT = {
     "leased/caller._execute": "`app` has admitted the request",
     "proxy/reservations._request_reservations": "for a `ProxyRequest`",
     "proxy/reservations.run": "for a `ProxyRequest`",
+    "response/files.send": "reads an admitted call's result, or a file whose URL is signed",
+    "response/files.read": "a part of `send`",
 }
 
 

@@ -169,7 +169,6 @@ def test_a_migration_that_is_killed_after_any_write_ends_the_same_when_it_is_rep
 def test_a_new_reconciler_refuses_data_that_no_migration_has_prepared(swarm):
     with (
         contextlib.closing(SwarmFleet(swarm.engine)) as fleet,
-        fleet._meter._context,  # a reconciler keeps it until its process exits
         pytest.raises(OtherFormat, match="from a release before"),
     ):
         fleet.observe()
