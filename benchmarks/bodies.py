@@ -19,9 +19,10 @@ from pathlib import Path
 from unittest import mock
 
 import funker
+from benchmarks.programs.usage import tree
 from benchmarks.report import Report, at_most, at_most_times, main, percentile
 from benchmarks.rig.local import LocalRig
-from benchmarks.rig.processes import cpu_seconds, tree
+from benchmarks.rig.processes import cpu_seconds
 
 HANDLER = """
 import funker
