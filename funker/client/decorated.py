@@ -112,8 +112,9 @@ def function(
 
         @funker.function(isolation="process", retries=2)
         def add(x: int, y: int) -> int: ...
-        add(1, 2)        # calls the deployed function
-        add.local(1, 2)  # runs the definition in this process
+
+    `add(1, 2)` then calls the deployed function, and `add.local(1, 2)` runs the definition in this
+    process.
     """
     if isinstance(name, str):
         return Function(name, timeout, deadline, idempotent, address, **settings)
