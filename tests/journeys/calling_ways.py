@@ -41,6 +41,12 @@ DIRECT_WAYS = {
     "Function.map": lambda name, arguments: next(funker.function(name).map([arguments])),
     "Function.stream": lambda name, arguments: _only(funker.function(name).stream(arguments)),
     "Function.submit": lambda name, arguments: funker.function(name).submit(arguments).result(),
+    "Function.submit_many": lambda name, arguments: _only(
+        funker.function(name).submit_many([arguments]).results()
+    ),
+    "Group": lambda name, arguments: _only(
+        funker.Group(funker.function(name).submit_many([arguments]).id).as_completed()
+    )[1],
     "Function.later": lambda name, arguments: (
         funker.function(name).later(priority=1).submit(arguments).result()
     ),

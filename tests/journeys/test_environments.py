@@ -61,9 +61,9 @@ def ask(path, body=None):
     return answer.headers, answer.read().decode()
 """
 JAVASCRIPT = """
-export async function handle() {
-  const headers = {Authorization: `Bearer ${process.env.FUNKER_TOKEN}`}
-  return (await fetch(`${process.env.FUNKER_URL}/function/price`, {headers})).text()
+export async function handle(_, {call, submit}) {
+  const places = new Set([await call('price'), await (await submit('price')).result()])
+  return [...places].join(' and ')
 }
 """
 PROGRAM = """#!/bin/sh

@@ -23,6 +23,7 @@ OTHER_NAMES = {
     *("ChildJob", "Function", "Request", "Response", "Step", "after_fork", "aio", "from_lambda"),
     *("handle", "idempotency_key", "job_id", "job_info", "patched", "progress", "publish", "sleep"),
     *("subscriber", "typed", "wait_for", "Function.request", "Function.upload"),
+    "File",
 }
 PYTHON = """
     import funker

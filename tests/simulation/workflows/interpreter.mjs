@@ -1,5 +1,6 @@
 /** A process that runs the workflows of model.py on the JavaScript runtime. harness.py describes the messages. */
 
+import http from 'node:http'
 import {createInterface} from 'node:readline'
 import {setTimeout as delay} from 'node:timers/promises'
 
@@ -19,10 +20,13 @@ const ask = (message) => new Promise((resolve) => {
 })
 
 process.env.FUNKER_URL = 'stdio:'
-globalThis.fetch = async (_, {headers, body}) => {
-  const {value, error} = await ask({call: headers['x-parent-call-id'], request: JSON.parse(body)})
-  return {ok: !error, status: error ? 500 : 200, text: async () => JSON.stringify(value ?? {message: error})}
-}
+http.request = (_, {headers}, onResponse) => ({
+  on() { return this },
+  async end(body) {
+    const {value, error} = await ask({call: headers['x-parent-call-id'], request: JSON.parse(body)})
+    onResponse({statusCode: error ? 500 : 200, toArray: async () => [Buffer.from(JSON.stringify(value ?? {message: error}))]})
+  },
+})
 
 class Failure {
   constructor(facts) {

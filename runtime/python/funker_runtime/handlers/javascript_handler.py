@@ -190,7 +190,11 @@ class JavaScript(SubprocessHandler):
 
 
 def _job_fields(call: Mapping[str, Any]) -> dict[str, Any]:
-    return {"attempt": call.get("job_attempt", 1), "scheduledAt": call.get("scheduled_at")}
+    return {
+        "attempt": call.get("job_attempt", 1),
+        "scheduledAt": call.get("scheduled_at"),
+        "isFirstRun": call.get("is_first_run", False),
+    }
 
 
 def mask_reply(request: dict[str, Any]) -> dict[str, Any]:

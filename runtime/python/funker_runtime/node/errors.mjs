@@ -29,6 +29,22 @@ export class ResultError extends ValueError {}
 /** Returns a non-retryable error. */
 export const permanentError = (name, message) => Object.assign(new Error(message), {name, permanent: true})
 
+/** By `CallError`, the failure that a step stores for it. */
+export const failureOf = new WeakMap()
+
+/** Returns the response in a step's failure, which client/failed_responses.py describes. */
+export function responseOf(text) {
+  const {http: {status, headers}, content_type: contentType, body} = JSON.parse(text)
+  const type = contentType.split('; funker-types=')[0]
+  return new Response(Buffer.from(body, 'base64'), {status, headers: [...headers, ['content-type', type]]})
+}
+
+/** Returns the file and the line in the handler's code that has led to this call, or ''. */
+export function handlerLine() {
+  const frame = new Error().stack.split('\n').slice(1).find((line) => !isInternal(line))
+  return /([^/]+:\d+):\d+\)?$/.exec(frame ?? '')?.[1] ?? ''
+}
+
 /** Returns {message, exception_type, traceback, permanent}. The runtime's own errors get no stack. */
 export function describe(error) {
   try {

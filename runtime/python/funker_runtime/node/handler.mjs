@@ -13,6 +13,8 @@ const TEXT_TYPE = 'text/plain; charset=utf-8'
 const BYTES_TYPE = 'application/octet-stream'
 const PAUSE_TYPE = 'text/vnd.funker.pause'
 const WORKFLOW_FUNCTIONS = ['step', 'sleep', 'waitFor', 'startChild', 'startChildren']
+const OTHER_FUNCTIONS = ['call', 'submit', 'publish', 'progress']
+const FILE_FUNCTIONS = ['create', 'open', 'read', 'save']
 
 /** Matches the source of a function whose first parameter is Lambda's `event`. */
 const TAKES_EVENT = /^[^(=]*\(?\s*\b_?event\b/
@@ -107,7 +109,7 @@ function lookUp(object, names) {
  * the status and headers of a `Response`. A streamed result has the iterator `chunks` instead of a body.
  *
  * `argumentSpec` describes the first argument (`given` in javascript_handler.py). The second argument
- * is {request, signal} plus the step functions. Only concurrent calls have a signal.
+ * is {request, signal, files} plus the functions of steps.mjs. Only concurrent calls have a signal.
  * @throws the handler's errors, and `ValueError` for an invalid body or result.
  */
 export async function invoke(handler, argumentSpec, request, signal, timeoutMs) {
@@ -138,7 +140,8 @@ function encodeResult(result, request) {
 
 /** Calls the handler. Resolves to its encoded {result}, or to the body of a {pause} if its job is suspended. */
 async function callHandler(handler, value, request, signal, timeoutMs) {
-  const call = {callId: request.callId, jobId: request.jobId, signal, startedAt: Date.now(), timeoutMs}
+  const call = {callId: request.callId, jobId: request.jobId, isFirstRun: request.job?.isFirstRun, signal, startedAt: Date.now(), timeoutMs}
+  const files = Object.fromEntries(FILE_FUNCTIONS.map((name) => [name, async (...args) => (await import('./files.mjs'))[name](call, ...args)]))
   const runWith = async (context) => encodeResult(await handler(value, context), request)
   let loaded
   const load = () => (loaded ??= import('./steps.mjs').then(({workflowOf}) => workflowOf(call)))
@@ -147,13 +150,13 @@ async function callHandler(handler, value, request, signal, timeoutMs) {
     const mentions = (name) => Function.prototype.toString.call(handler).includes(name)
     const {attempt, scheduledAt} = request.job
     request.job = {id: call.jobId, attempt, scheduledAt: scheduledAt ? new Date(1000 * scheduledAt) : null}
-    const context = {request, signal, ...steps, patched: (name) => steps.patched(patchName(name))}
+    const context = {request, signal, files, ...steps, patched: (name) => steps.patched(patchName(name))}
     return runJob(() => runWith(context), {hasSteps: WORKFLOW_FUNCTIONS.some(mentions), hasPatches: mentions('patched')})
   }
   // Most calls use none of these functions, so their module is loaded on first use.
   const lazy = (name) => [name, async (...args) => (await load()).steps[name](...args)]
   const patched = (name) => Boolean(patchName(name))
-  return {result: await runWith({request, signal, patched, ...Object.fromEntries([...WORKFLOW_FUNCTIONS, 'progress'].map(lazy))})}
+  return {result: await runWith({request, signal, files, patched, ...Object.fromEntries([...WORKFLOW_FUNCTIONS, ...OTHER_FUNCTIONS].map(lazy))})}
 }
 
 /** Returns the name of a patch if it is valid, as in sdk/patching.py. */

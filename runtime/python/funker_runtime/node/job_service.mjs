@@ -1,15 +1,13 @@
 /** Sends requests to the job service, through the gateway. */
 
 import {spawnSync} from 'node:child_process'
-import {setTimeout as delay} from 'node:timers/promises'
 import {fileURLToPath} from 'node:url'
 
 import {permanentError} from './errors.mjs'
+import {askBuiltin} from './gateway.mjs'
 import {parse} from './values.mjs'
 
 const FILE = fileURLToPath(import.meta.url)
-/** Delay between attempts to reach the job service. */
-const RETRY_DELAY_MS = 500
 
 /** Reads signals and the results of children like arguments. A step's numbers are JavaScript's own. */
 function parseReply(text) {
@@ -19,17 +17,9 @@ function parseReply(text) {
 }
 
 /** Sends a request to `funker.jobs`, and retries it until the job service responds. */
-export async function sendRequest({callId, jobId, signal}, fields) {
-  const {FUNKER_URL: url, FUNKER_TOKEN: token} = process.env
-  if (!url) throw permanentError('Error', 'steps in JavaScript need the gateway: `funker up --http 8080`')
-  const headers = {authorization: `Bearer ${token}`, 'content-type': 'application/json', 'x-parent-call-id': callId}
-  const request = {method: 'POST', headers, body: JSON.stringify({...(!fields.do.startsWith('submit') && {id: jobId}), ...fields})}
-  for (;; await delay(RETRY_DELAY_MS, null, {signal})) {
-    const response = await fetch(`${url}/function/funker.jobs`, request).catch(() => null)
-    const reply = await response?.text().then(parseReply).catch(() => null)
-    if (reply && response.ok) return reply
-    if (reply && (response.status === 500 || response.status < 429)) throw permanentError('Error', reply.message)
-  }
+export async function sendRequest(call, fields) {
+  const body = JSON.stringify({...(!/^(submit|publish)/.test(fields.do) && {id: call.jobId}), ...fields})
+  return parseReply(String(await askBuiltin(call, 'funker.jobs', 'application/json', body)))
 }
 
 /** Like `sendRequest`, for synchronous code. Blocks the event loop while a child process runs this file. */

@@ -3,6 +3,7 @@
  * workflow/replay.py has the same rules, and documents each field and method.
  */
 
+import {DIGEST_MARK} from './effect_steps.mjs'
 import {permanentError} from './errors.mjs'
 import {FifoMap, SortedQueue} from './queues.mjs'
 
@@ -20,6 +21,7 @@ const isUnordered = (operation) => operation.isSkipped || operation.entry.begun_
 const byOutcomeOrder = ({entry: a}, {entry: b}) => (a.sequence || 2 ** 31) - (b.sequence || 2 ** 31) || a.ended_at - b.ended_at
 const byName = (entries) => new FifoMap(entries.map((entry) => [entry.name, entry]))
 const dueAt = (entry, now) => (entry.due_in === null ? Infinity : now + 1000 * entry.due_in)
+const actionOf = ({name}) => name.slice(0, name.lastIndexOf(DIGEST_MARK))
 const diverged = (message) => permanentError('ReplayDiverged', message)
 
 /** The state of one run of a handler. An operation is {name, kind, fields, isUnnamed, starts}. Times are in ms. */
@@ -35,6 +37,7 @@ export class Replay {
   #entries = new Map()
   #startsByDigest = new Map()
   #earlySignals = new Set()
+  #reusedEffects = new Set()
   #expected = new FifoMap()
   #missing = new Map()
   #blockers = new FifoMap()
@@ -66,7 +69,12 @@ export class Replay {
 
   reach(operation) {
     this.reached.set(operation.name, operation)
+    if (this.#reusedEffects.has(operation.name)) this.mismatch ??= this.#changedEffects(operation)
     this.#attach(operation)
+  }
+
+  continueAfter(sequence) {
+    this.#lastSequence = this.#passed = sequence
   }
 
   hasRecorded(name) {
@@ -197,6 +205,7 @@ export class Replay {
     const blocker = this.#blocker()
     const newOperations = this.#newOperations()
     if (this.#keepFailure(blocker) || newOperations.some((operation) => this.#reuseSleep(operation))) return
+    if (blocker.effect && this.#reuseEffect(blocker)) return
     const skipped = newOperations.find(({name}) => this.#earlySignals.has(name))
     if (skipped) {
       skipped.isSkipped = true
@@ -246,6 +255,26 @@ export class Replay {
       if (hasEffect(entry) && entry.begun_after >= passed) break
     }
     return undefined
+  }
+
+  #reuseEffect(missing) {
+    const similar = [...this.open.values()].filter((each) => each.fields.effect && actionOf(each) === actionOf(missing))
+    if (!similar.length) return false
+    const [operation, ...others] = similar.filter(({entry}) => !entry)
+    if (!operation || others.length) throw this.#changedEffects(similar[0])
+    this.#close(operation)
+    operation.name = missing.name
+    this.#attach(operation)
+    this.#reusedEffects.add(missing.name)
+    this.changedInput ??= permanentError('ReplayUnverified', `\`${actionOf(missing)}\` at ${operation.fields.effect} has another input now, ` +
+      'and would get the result for the old one. If the input holds changing data, read that in a step')
+    return true
+  }
+
+  #changedEffects(operation) {
+    return diverged(
+      `\`${actionOf(operation)}\` at ${operation.fields.effect} doesn't have the inputs that the job has recorded, or not in their order. Read the ` +
+      `time, random numbers and other changing data in steps, or deploy the earlier code. Then run \`funker jobs retry ${this.#jobId}\``)
   }
 
   #checkNew({name, kind, passed}) {

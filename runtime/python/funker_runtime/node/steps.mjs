@@ -1,13 +1,14 @@
 /** The API for durable workflows, as in sdk/steps.py and sdk/child_jobs.py. */
 
 import {AsyncLocalStorage, AsyncResource} from 'node:async_hooks'
-import {createHash} from 'node:crypto'
 
 import {Activity, unwatched} from './activity.mjs'
 import {CallerError} from './caller_error.mjs'
 import {submitFields} from './child_options.mjs'
 import {trackCombinators, trackWaits} from './child_waits.mjs'
-import {describe, permanentError} from './errors.mjs'
+import {digestOf} from './effect_steps.mjs'
+import {effectsOf, RETRIED_STATUSES} from './effects.mjs'
+import {describe, failureOf, permanentError, responseOf} from './errors.mjs'
 import {runHandler} from './job_handler.mjs'
 import {sendRequest} from './job_service.mjs'
 import {Run} from './run.mjs'
@@ -22,13 +23,11 @@ const BATCH_SIZE = 100
 const DIGEST_LENGTH = 16
 /** The size of the inputs in one request of `startChildren`, in characters. A larger input is sent alone. */
 const MAX_BATCH_LENGTH = 256 * 1024
-/** The statuses of a `CallerError` for which a step uses its retries. */
-const RETRIED_STATUSES = [408, 429]
 /** The name of the step that is running in this context. */
 const currentStep = new AsyncLocalStorage()
 const JOB_ID = /^[0-9a-f]{32}$/
 
-const digestOf = (total, inputs) => createHash('sha256').update(JSON.stringify([total, inputs])).digest('hex').slice(0, DIGEST_LENGTH)
+const digestOfInputs = (total, inputs) => digestOf(JSON.stringify([total, inputs]), DIGEST_LENGTH)
 const never = () => new Promise(() => {})
 
 /**
@@ -82,7 +81,7 @@ async function outcomeOf(name, work, {scope, timeoutS, noRetry = []}) {
       const message = `it exceeded its timeout of ${timeoutS}s, and may have had an effect`
       return {failure: {message, exception_type: 'TimeoutError', timed_out: true}}
     }
-    const failure = describe(error)
+    const failure = {...describe(error), ...failureOf.get(error)}
     // The job service stores only text and booleans.
     const isFinal = (failure.http && !RETRIED_STATUSES.includes(failure.http.status)) || [noRetry].flat().some((type) => error instanceof type)
     const refusal = failure.http && {http: JSON.stringify(failure.http), status: String(failure.http.status)}
@@ -97,19 +96,13 @@ async function outcomeOf(name, work, {scope, timeoutS, noRetry = []}) {
   }
 }
 
-/** Returns the response with which a child job has failed. */
-function responseOf({http: {status, headers}, content_type: contentType, body}) {
-  const type = contentType.split('; funker-types=')[0]
-  return new Response(Buffer.from(body, 'base64'), {status, headers: [...headers, ['content-type', type]]})
-}
-
 function resultOf(name, {failure, value, body, content_type: contentType}) {
   if (failure) {
     const error = failure.http
       ? Object.assign(new CallerError(failure.message, JSON.parse(failure.http)), {name: 'StepFailed'})
       : permanentError('StepFailed', `the step '${name}' has failed: ${failure.message}`)
     const mayHaveRun = Boolean(failure.timed_out || failure.is_lost)
-    if (failure.response) error.response = responseOf(JSON.parse(failure.response))
+    if (failure.response) error.response = responseOf(failure.response)
     throw Object.assign(error, {exceptionType: failure.exception_type, mayHaveRun}, failure.status && {status: Number(failure.status)})
   }
   if (body === undefined) return value
@@ -191,7 +184,11 @@ export function workflowOf(call) {
     return resultOf(name, await run.reach({name, kind: 'step', fields: {options}, starts, execute}))
   }
 
+  /** Only outside of steps does a job record its effects. */
+  const perform = (effect) => (run && !currentStep.getStore() ? run.perform(effect) : effect.send(''))
+
   const steps = {
+    ...effectsOf(call, perform, submittedId),
     step: (name, work, options) => step(name, work, options),
     async sleep(until, {name, ...unknown} = {}) {
       requireJob('sleep')
@@ -215,7 +212,7 @@ export function workflowOf(call) {
         sendRequest(call, {do: 'submit', function: functionName, value: checked(value), ...fields, idempotency_key: fields.idempotency_key || idempotencyKey}).then(submittedId)
       const starts = {function: String(functionName), digest: ''}
       try {
-        starts.digest = digestOf(1, [value])
+        starts.digest = digestOfInputs(1, [value])
       } catch { /* the step fails for the same reason, where the handler may expect that */ }
       const id = await step(name, submit, {idempotent: true}, starts)
       if (!JOB_ID.test(id)) await stopJob(`'${name}' is a child job now, but the job has recorded a step`, 'ReplayDiverged')
@@ -232,7 +229,7 @@ export function workflowOf(call) {
       const children = []
       for (let start = 0; start < inputs.length; start += BATCH_SIZE) {
         const batch = inputs.slice(start, start + BATCH_SIZE)
-        const digest = digestOf(inputs.length, batch)
+        const digest = digestOfInputs(inputs.length, batch)
         const submit = async ({idempotencyKey}) => {
           const jobs = batch.map((value, number) => ({function: functionName, value: checked(value), ...fields, idempotency_key: `${idempotencyKey}:${number}`}))
           const submitted = []
