@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from funker.images.source.reader import name_of
-from funker.project import copies, last_applied, origins
+from funker.project import copies, decorated, last_applied, origins
 from funker.project.copy_entries import DEV
 from funker.project.detection.functions import (
     DETECTED_FIELDS,
@@ -97,13 +97,15 @@ def scaffold_project(
                 detected[function] = settings
             else:
                 warn(f"a worker of {name} is left out: {sources[function]} is called {function}")
+    in_code = {each.name for each in decorated.functions_in({"source": directory})} - {*sources}
+    sources |= dict.fromkeys(in_code, directory)
     functions: dict[str, Any] = {}
     for name in sorted({*sources, *included}):
         fields: dict[str, Any] = {}
         if name in sources:
             fields["source"] = os.path.relpath(sources[name], directory)
         fields |= detected.get(name, {})
-        if name in running:
+        if name in running and name not in in_code:  # the entry would override its decorator
             fields |= _deployed_settings(running[name], sources.get(name), detected.get(name, {}))
         if name in sources and (dropped := _production_names(fields, sources[name])):
             fields[DEV] = {"drop": dropped}

@@ -9,7 +9,9 @@ import pytest
 from funker.cli.exit_codes import UsageError
 from funker.cli.selection import Request, select_functions
 from funker.project.reader import DevTarget
+from funker.project.scaffold import scaffold_project
 from funker.project.yaml_document import FileError
+from funker.spec import FunctionSpec
 from funker.spec.settings_table import SETTINGS
 
 TWO = """import funker
@@ -138,6 +140,13 @@ def test_a_mistake_is_refused_with_its_line(text, message):
     write({"app.py": text})
     with pytest.raises(FileError, match=message):
         select("app.py")
+
+
+def test_init_lists_the_functions_and_leaves_their_options_in_the_code():
+    write({"app.py": TWO})
+    deployed = {"add": FunctionSpec(name="add", image="sha256:1", public=True)}
+    functions = scaffold_project(Path(), deployed)["functions"]
+    assert functions == {"add": {"source": "."}, "sum-all": {"source": "."}}
 
 
 def test_a_package_is_deployed_from_the_directory_above():
