@@ -1,6 +1,4 @@
-"""The sequence of a deploy. The backends supply its steps, as a `Rollout`.
-
-    stop -> release command -> preflight -> write -> wait      on failure: restore
+"""The sequence of a deploy: `rollout_steps` lists it, and each backend's `Rollout` does the work.
 
 A version is verified once one of its replicas has loaded the handler, in a preflight or in service.
 It has failed if its replicas can't load the handler, and is unverified if they can't be reached.
@@ -13,9 +11,11 @@ import contextlib
 import re
 import time
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from functools import partial
 from typing import TYPE_CHECKING, Protocol
 
+from funker.backends import steps
 from funker.backends.errors import (
     BackendError,
     DeployFailed,
@@ -29,6 +29,7 @@ from funker.backends.labelled_store import VersionStore
 from funker.backends.models import Deployment, Outcome
 from funker.backends.operations.held import enter_phase, require_held, swap_unverified
 from funker.backends.operations.manager import Operations
+from funker.backends.steps import Description, Step
 from funker.progress_log import report_progress
 from funker.spec import FunctionSpec, startup_hints
 from funker.spec.access import Access
@@ -180,168 +181,221 @@ def deploy(
     `assign_version`. `network` is the network on which callers reach the function. `narrow` makes
     the router refuse what a version forbids, before a failed deploy restores that version.
     """
-    name = spec.name
     if with_release_command:
-        operations.wait_for_release_command(main_function(name, spec.labels))
+        operations.wait_for_release_command(main_function(spec.name, spec.labels))
     plan = rollout.prepare()
-    is_update = plan.outcome == "updated"
-    stops_first = is_update and (spec.stops_first or bool(plan.old and plan.old.stops_first))
-    progress = _Progress(spec, plan, [*plan.warnings])
+    attempt = _Attempt(spec, plan, rollout, versions, operations, url_check, narrow)
+    old = plan.old or spec if plan.outcome == "updated" else None
     try:
-        with contextlib.ExitStack() as while_stopped:
-            if with_release_command and stops_first:
-                progress.enter("stopping")
-                while_stopped.enter_context(interrupt_guard(_STOPPED_WARNING.format(name=name)))
-                for worker in workers:
-                    enter_phase(worker, "paused")
-                    report_progress(f"{name}: stopping its worker {worker} for the release command")
-                    rollout.stop_worker(worker)
-                report_progress(f"{name}: stopping the old version for the release command")
-                rollout.stop()
-                for worker in workers:  # a rollback may have started it again
-                    require_held(worker)
-            if with_release_command:
-                progress.enter("release command")
-                rollout.run_release_command()
-                progress.has_migrated = True
-            if is_update and plan.restarted:
-                progress.enter("preflight")
-                progress.is_verified = rollout.preflight(url_check)
-            progress.enter("writing")
-            replicas = rollout.write()
-        progress.enter("starting")
-        if replicas:
-            _wait(rollout, progress, url_check)
+        with attempt.while_stopped:
+            for step in rollout_steps(
+                spec, old, restarts=plan.restarted, migrates=with_release_command, workers=workers
+            ):
+                attempt.begun.append(step)
+                step.run(attempt)
     except KeyboardInterrupt:
-        if is_update and plan.restarted and progress.is_written and not progress.is_verified:
-            _restore(rollout, progress, versions, operations, narrow)
+        if old and plan.restarted and attempt.is_written and not attempt.is_verified:
+            attempt.undo()
         raise
     except BackendError as error:
-        _add_startup_hints(error, spec, is_update=is_update)
-        if progress.keeps_retrying(error):
-            progress.give_up()
-            error.add_hint(retry_hint(name))
-        elif not isinstance(error, Overtaken):
-            error.add_hint(_restore(rollout, progress, versions, operations, narrow))
-        elif progress.phase == "release command":
-            error.add_hint("The release command may still be running.")
-        elif progress.is_written and not progress.is_verified:
-            error.add_hint("The new version was written, but not verified.")
-        if progress.has_migrated:
-            error.add_hint("The release command has run, and isn't undone.")
+        attempt.end_with(error)
         raise
-    return _finish(progress, versions, replicas=replicas, network=network)
+    return attempt.finish(network)
+
+
+def rollout_steps(
+    spec: FunctionSpec,
+    old: FunctionSpec | None,
+    *,
+    restarts: bool,
+    migrates: bool,
+    workers: Sequence[str] = (),
+) -> list[Step[_Attempt]]:
+    """Return the steps that replace the version `old`, or else create the function. Pure."""
+    plan = []
+    if migrates and old and (spec.stops_first or old.stops_first):
+        texts = [*(f"stop its worker {worker}" for worker in workers), "stop the old version"]
+        stop = partial(_Attempt.stop, workers=workers)
+        plan.append(Step((*map(Description, texts),), stop, _Attempt.restore))
+    if migrates:
+        plan.append(_RELEASE_COMMAND)
+    if old and restarts:
+        plan.append(_PREFLIGHT)
+    return [*plan, _WRITE, _WAIT]
 
 
 @dataclass
-class _Progress:
-    """How far a deploy has got."""
+class _Attempt:
+    """The state of one deploy, with the actions of its steps."""
 
     spec: FunctionSpec
     plan: RolloutPlan
-    warnings: list[str]
-    phase: str = ""
+    rollout: Rollout
+    versions: VersionStore
+    operations: Operations
+    url_check: UrlCheck | None
+    narrow: Callable[[FunctionSpec], None]
+    begun: list[Step[_Attempt]] = field(default_factory=list)
+    while_stopped: contextlib.ExitStack = field(default_factory=contextlib.ExitStack)
+    warnings: list[str] = field(default_factory=list)
+    replicas: int = 0
     has_migrated: bool = False
     is_verified: bool = False
     #: The version that an earlier command has left unverified, once this one replaces it.
     _inherited: str | None = None
 
-    def enter(self, phase: str) -> None:
-        self.phase = phase
-        if phase == "writing" and self.plan.restarted:
+    def stop(self, workers: Sequence[str]) -> None:
+        name = self.spec.name
+        self._enter("stopping")
+        self.while_stopped.enter_context(interrupt_guard(_STOPPED_WARNING.format(name=name)))
+        for worker in workers:
+            enter_phase(worker, "paused")
+            report_progress(f"{name}: stopping its worker {worker} for the release command")
+            self.rollout.stop_worker(worker)
+        report_progress(f"{name}: stopping the old version for the release command")
+        self.rollout.stop()
+        for worker in workers:  # a rollback may have started it again
+            require_held(worker)
+
+    def run_release_command(self) -> None:
+        self._enter("release command")
+        self.rollout.run_release_command()
+        self.has_migrated = True
+
+    def preflight(self) -> None:
+        self._enter("preflight")
+        self.is_verified = self.rollout.preflight(self.url_check)
+
+    def write(self) -> None:
+        if self.plan.restarted:
             self._inherited = swap_unverified(self.spec.name, version_id(self.spec.labels))
+        self._enter("writing")
+        self.replicas = self.rollout.write()
+        self.while_stopped.close()
+
+    def wait(self) -> None:
+        """Verify the new replicas. Unreachable ones may stay if no working version is at risk."""
+        self._enter("starting")
+        if not self.replicas:
+            return
+        try:
+            self.rollout.wait()
+            if self.url_check:
+                self.url_check.judge_replicas(self.spec.name, is_new=self.plan.restarted)
+            self.is_verified = True
+        except Unverified as error:
+            if self.plan.restarted and not (self.is_verified or self._is_new):
+                raise
+            self.warnings.append(error.message)
+
+    def restore(self) -> None:
+        self.rollout.restore()
+
+    def restore_access(self) -> None:
+        """The access has widened if the old replicas are gone."""
+        if (old := self.plan.old) and Access.of(self.spec).beyond(Access.of(old)):
+            self.narrow(old)
+
+    def end_with(self, error: BackendError) -> None:
+        """Undo a failed deploy if that is still this command's job. The error says what is left."""
+        _add_startup_hints(error, self.spec, is_update=self.plan.outcome == "updated")
+        if self._is_new and isinstance(error, DeployFailed) and error.traceback:
+            self._give_up()  # it stays, and callers get the error of its handler's import
+            error.add_hint(retry_hint(self.spec.name))
+        elif not isinstance(error, Overtaken):
+            error.add_hint(self.undo())
+        elif not self.is_verified:
+            error.add_hint(self.begun[-1].leftover)
+        if self.has_migrated:
+            error.add_hint("The release command has run, and isn't undone.")
+
+    def undo(self) -> str:
+        """Undo the steps, and return a hint that describes the result."""
+        name = self.spec.name
+        if self.plan.outcome == "unchanged":
+            return "Nothing was changed."
+        try:
+            enter_phase(name, "restoring")
+            steps.undo(self.begun, self)
+            self._give_up()
+            if self.plan.outcome == "created":
+                return f"{name} was removed again." if self.is_written else ""
+            if self.operations.leftovers.is_stopped(name):
+                return f"{name} stays stopped, because the result of a release command is unknown."
+        except BackendError as failure:
+            return f"{name} couldn't be restored ({failure.message}): see `funker versions {name}`."
+        return old_version_hint(name, self.versions.history)
+
+    def finish(self, network: str) -> Deployment:
+        """Store the version, and return the result."""
+        spec, plan, warnings = self.spec, self.plan, [*self.plan.warnings, *self.warnings]
+        swap_unverified(spec.name, "")
+        if not self.replicas:
+            warnings.append(f"{spec.name} has no replicas, so its calls get no response")
+        if plan.was_pinned and spec.scale:
+            warnings.append(
+                f"{spec.name} was pinned to a number of replicas, and is autoscaled again"
+            )
+        outcome = plan.outcome
+        if not (plan.restarted or plan.was_pinned) and is_same(plan.old, spec):
+            outcome = "unchanged"  # only Funker's internal labels have changed
+        try:
+            require_held(spec.name)
+            if self.is_verified:  # otherwise the next deploy stores the version, if it works then
+                self.versions.add(spec.name, running_version(spec, time.time()))
+        except Overtaken:
+            raise
+        except BackendError as error:
+            warnings.append(f"{spec.name} can't be rolled back to this version: {error.message}")
+        return Deployment(
+            name=spec.name,
+            outcome=outcome,
+            image=spec.image_name or spec.image,
+            replicas=self.replicas,
+            network=network,
+            restarted=plan.restarted,
+            warnings=tuple(warnings),
+        )
+
+    @property
+    def is_written(self) -> bool:
+        return _WAIT in self.begun
+
+    @property
+    def _is_new(self) -> bool:
+        """Whether the version takes no calls away from another one."""
+        return self.plan.outcome == "created" and not is_canary(self.spec.labels)
+
+    def _enter(self, phase: str) -> None:
         if self.plan.outcome != "unchanged":
             enter_phase(self.spec.name, phase)
 
-    def give_up(self) -> None:
+    def _give_up(self) -> None:
         """Record that the new version needs no verification by the reconciler."""
         if self._inherited is not None:
             swap_unverified(self.spec.name, self._inherited)
 
-    @property
-    def is_written(self) -> bool:
-        return self.phase == "starting"
 
-    @property
-    def is_new(self) -> bool:
-        """Whether the version takes no calls away from another one."""
-        return self.plan.outcome == "created" and not is_canary(self.spec.labels)
-
-    def keeps_retrying(self, error: BackendError) -> bool:
-        """Whether a new function can't load its handler. It stays, and callers get that error."""
-        return self.is_new and isinstance(error, DeployFailed) and bool(error.traceback)
-
-
-def _wait(rollout: Rollout, progress: _Progress, url_check: UrlCheck | None) -> None:
-    """Verify the new replicas. Unreachable ones may stay if no working version is at risk."""
-    try:
-        rollout.wait()
-        if url_check:
-            url_check.judge_replicas(progress.spec.name, is_new=progress.plan.restarted)
-        progress.is_verified = True
-    except Unverified as error:
-        if progress.plan.restarted and not (progress.is_verified or progress.is_new):
-            raise
-        progress.warnings.append(error.message)
-
-
-def _restore(
-    rollout: Rollout,
-    progress: _Progress,
-    versions: VersionStore,
-    operations: Operations,
-    narrow: Callable[[FunctionSpec], None],
-) -> str:
-    """Undo the deploy, and return a hint that describes the result."""
-    name = progress.spec.name
-    if progress.plan.outcome == "unchanged":
-        return "Nothing was changed."
-    try:
-        enter_phase(name, "restoring")
-        old = progress.plan.old
-        if progress.is_written and old and Access.of(progress.spec).beyond(Access.of(old)):
-            narrow(old)  # the access has widened if the old replicas are gone
-        rollout.restore()
-        progress.give_up()
-        if progress.plan.outcome == "created":
-            return f"{name} was removed again." if progress.is_written else ""
-        if operations.leftovers.is_stopped(name):
-            return f"{name} stays stopped, because the result of a release command is unknown."
-    except BackendError as failure:
-        return f"{name} couldn't be restored ({failure.message}): see `funker versions {name}`."
-    return old_version_hint(name, versions.history)
-
-
-def _finish(
-    progress: _Progress, versions: VersionStore, *, replicas: int, network: str
-) -> Deployment:
-    """Store the version, and return the result."""
-    spec, plan, warnings = progress.spec, progress.plan, progress.warnings
-    swap_unverified(spec.name, "")
-    if not replicas:
-        warnings.append(f"{spec.name} has no replicas, so its calls get no response")
-    if plan.was_pinned and spec.scale:
-        warnings.append(f"{spec.name} was pinned to a number of replicas, and is autoscaled again")
-    outcome = plan.outcome
-    if not (plan.restarted or plan.was_pinned) and is_same(plan.old, spec):
-        outcome = "unchanged"  # only Funker's internal labels have changed
-    try:
-        require_held(spec.name)
-        if progress.is_verified:  # otherwise the next deploy stores the version, if it works then
-            versions.add(spec.name, running_version(spec, time.time()))
-    except Overtaken:
-        raise
-    except BackendError as error:
-        warnings.append(f"{spec.name} can't be rolled back to this version: {error.message}")
-    return Deployment(
-        name=spec.name,
-        outcome=outcome,
-        image=spec.image_name or spec.image,
-        replicas=replicas,
-        network=network,
-        restarted=plan.restarted,
-        warnings=tuple(warnings),
-    )
+_RELEASE_COMMAND = Step(
+    (Description("run the release command"),),
+    _Attempt.run_release_command,
+    _Attempt.restore,
+    leftover="The release command may still be running.",
+)
+_PREFLIGHT = Step(
+    (Description("try a replica that gets no calls, if that is needed", is_routine=True),),
+    _Attempt.preflight,
+    _Attempt.restore,
+)
+_WRITE = Step(
+    (Description("write the new version", is_routine=True),), _Attempt.write, _Attempt.restore
+)
+_WAIT = Step(
+    (Description("wait until its replicas work", is_routine=True),),
+    _Attempt.wait,
+    _Attempt.restore_access,
+    leftover="The new version was written, but not verified.",
+)
 
 
 def needs_release_command(spec: FunctionSpec, old: FunctionSpec | None) -> bool:

@@ -9,7 +9,7 @@ from typing import NamedTuple
 from funker.backends.errors import DeployFailed
 from funker.backends.interfaces.combined import ReplayBackend, RolloutBackend
 from funker.backends.propagation import router_status
-from funker.deploy.deployer import StartedCanary
+from funker.deploy.replacement import StartedCanary
 from funker.deploy.replay_check import check_replays
 from funker.names.canaries import canary_of
 from funker.progress_log import report_note, report_progress, report_warning

@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Literal, NamedTuple
 
 from funker.admin.fleet_api import Endpoint
+from funker.backends.steps import Description
 from funker.protocol.errors import FunkerError
 from funker.spec.export import Difference
 from funker.spec.parse.masking import masked
@@ -21,6 +22,8 @@ class Change(NamedTuple):
     reason: str = ""
     #: Warnings that the deploy would print, such as a takeover from another environment.
     warnings: tuple[str, ...] = ()
+    #: What the deploy would do, in order. Only a dry run has these.
+    steps: tuple[Description, ...] = ()
 
     @property
     def is_change(self) -> bool:
@@ -94,7 +97,7 @@ def from_json(fields: Mapping[str, Any]) -> Event:
             return Failed(error, fields["function"])
         case "Previewed":
             changes = [Change(*change) for change in fields["changes"]]
-            return Previewed([_with_differences(change) for change in changes])
+            return Previewed([_with_tuples(change) for change in changes])
         case "Deployed":
             return Deployed([Result(*result) for result in fields["results"]])
         case "Finished":
@@ -103,5 +106,8 @@ def from_json(fields: Mapping[str, Any]) -> Event:
             return Validated()
 
 
-def _with_differences(change: Change) -> Change:
-    return change._replace(differences=tuple(Difference(*each) for each in change.differences))
+def _with_tuples(change: Change) -> Change:
+    return change._replace(
+        differences=tuple(Difference(*each) for each in change.differences),
+        steps=tuple(Description(*each) for each in change.steps),
+    )

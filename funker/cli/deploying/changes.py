@@ -42,6 +42,7 @@ def show_changes(changes: Sequence[Change], output_format: Format, *, show_secre
         items = [
             {"name": change.name, "change": change.kind, "reason": change.reason}
             | {"differences": [difference._asdict() for difference in change.differences]}
+            | {"steps": [step.text for step in change.steps]}
             for change in changes
         ]
         output.data(output.render(items, output_format, columns={}))
@@ -75,6 +76,8 @@ def _show_change(change: Change) -> None:
         else:
             line = f"    {path}: {format_value(before)} → {format_value(after)}"
         output.data(f"{line}\n")
+    if notable := [step.text for step in change.steps if not step.is_routine]:
+        output.data(f"    steps: {'; '.join(notable)}\n")
     if change.reason:
         output.warn(change.reason)
 

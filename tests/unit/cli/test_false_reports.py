@@ -14,7 +14,8 @@ from funker.cli.commands.jobs import group
 from funker.cli.views import preview_rows
 from funker.cli.views.function_status import LiveStatus
 from funker.deploy.canary_watch import _progress_line
-from funker.deploy.deployer import Deployer, StartedCanary
+from funker.deploy.deployer import Deployer
+from funker.deploy.replacement import StartedCanary
 from funker.names.canaries import canary_of
 from funker.protocol.key_permissions import JOBS, Key
 from funker.protocol.status import FunctionStatus

@@ -94,6 +94,32 @@ def test_a_dry_run_shows_the_changes_and_exits_with_changes_pending(run_cli, sho
     assert thumb["differences"][0] == {"path": "timeout", "before": "5s", "after": None}
 
 
+@pytest.mark.parametrize(
+    ("settings", "steps"),
+    [
+        ("timeout: 9s", ""),
+        ("release_command: migrate", "run the release command"),
+        (
+            "release_command: migrate, update_order: stop-first",
+            "stop the old version; run the release command",
+        ),
+        (
+            "release_command: migrate, checks: [x=1]",
+            (
+                "run the release command; start the new version as a canary, which gets no calls; "
+                "call the canary with the checks"
+            ),
+        ),
+    ],
+)
+def test_a_dry_run_shows_the_steps_that_not_every_deploy_has(run_cli, shop, settings, steps):
+    run_cli("deploy")
+    edit_project_file("timeout: 5s", settings)
+    assert run_cli("deploy", "--dry-run", "thumb")[1].partition("steps: ")[2].strip() == steps
+    (thumb,) = json.loads(run_cli("deploy", "--dry-run", "thumb", "--json")[1])
+    assert "write the new version" in thumb["steps"]
+
+
 def test_a_function_removed_from_the_file_is_removed_only_with_prune(run_cli, shop):
     run_cli("deploy")
     edit_project_file("  resize: {source: functions/resize}\n", "")
