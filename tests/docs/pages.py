@@ -8,16 +8,17 @@ A code block is one of these:
   `...` matches any text. IDs, times, sizes of memory, widths of columns and lengths of bars may
   differ. If the output has a line `error: ...`, the command has to fail. With `^C` at the end, the
   reader interrupts the command after this output.
-- `console running`: a terminal whose command keeps running during the following steps. The first
-  such block has the `$ command`. Each block has output that the reader waits for, and the last one
-  ends with `^C`.
-- `text tree`: a directory as `tree` draws it. The reader's directory has exactly these files.
+- `console` below the line `<!-- running -->`: a terminal whose command keeps running during the
+  following steps. The first such block has the `$ command`. Each block has output that the reader
+  waits for, and the last one ends with `^C`.
+- `text` below the line `<!-- tree -->`: a directory as `tree` draws it. The reader's directory has
+  exactly these files.
 - Any other `python` block is a program to run. The comment after a `print(...)` is the expected
   output.
 
-A block that can't run in the tests gives the reason: ```console needs=WORD. `NEEDS` explains the
-words. A section that starts with `> Needs a swarm` runs on a swarm, in a directory with the files
-of all earlier sections. All other sections run on this machine.
+A block that can't run in the tests has the reason above it: `<!-- needs=WORD -->`. `NEEDS` explains
+the words. A section that starts with `> Needs a swarm` runs on a swarm, in a directory with the
+files of all earlier sections. All other sections run on this machine.
 
 A page that links to the quickstart's function (`QUICKSTART_LINK`) starts with that function's file.
 """
@@ -64,7 +65,7 @@ NEEDS = {
 }
 
 _BLOCK = re.compile(
-    r"^( *)```(console running|text tree|\w*)(?: +needs=(\w+))?\n(.*?)^\1```$",
+    r"^( *)(?:<!-- (?:(running|tree)|needs=(\w+)) -->\n *)?```(\w*)\n(.*?)^\1```$",
     re.MULTILINE | re.DOTALL,
 )
 _PATH = re.compile(r"(?:#|//|<!--|<\?php //) ((?:[\w-]*[./])+[\w.-]+)(?: -->)?\n")
@@ -158,7 +159,7 @@ def sections(text: str) -> list[Section]:
             depth = level
             result.append(Section(title, swarm=True))
         for block in _BLOCK.finditer(text, start, end):
-            result[-1].steps.extend(_steps(block, text.count("\n", 0, block.start()) + 2))
+            result[-1].steps.extend(_steps(block, text.count("\n", 0, block.start(5)) + 1))
     return [section for section in result if section.steps]
 
 
@@ -182,20 +183,20 @@ def _headings(text: str) -> Iterator[tuple[int, int, int, str]]:
 
 
 def _steps(block: re.Match[str], line: int) -> Iterator[Step]:
-    indent, language, need, text = block.groups()
+    indent, marker, need, language, text = block.groups()
     text = re.sub(f"^{indent}", "", text, flags=re.MULTILINE)
     if need:
         assert need in NEEDS, f"line {line}: NEEDS doesn't explain {need!r}"
     elif path := _PATH.match(text):
         yield Write(line, path[1], text)
-    elif language == "console":
-        yield from _console_commands(text, line)
-    elif language == "console running":
+    elif marker == "running":
         first, _, rest = text.partition("\n")
         command, output = (first[2:], rest) if first.startswith("$ ") else ("", text)
         yield Watch(line, command, output.strip("\n"))
-    elif language == "text tree":
+    elif marker == "tree":
         yield _tree(text, line)
+    elif language == "console":
+        yield from _console_commands(text, line)
     elif language == "python":
         yield Run(line, text)
     else:

@@ -10,7 +10,7 @@ from funker.spec.adoption.service import ServiceDescription
 from funker.spec.adoption.settings import read_adoptions
 from tests.docs.pages import PAGES, name_of
 
-_EXAMPLE = re.compile(r"^```yaml needs=stack\n(.*?)^```$", re.MULTILINE | re.DOTALL)
+_EXAMPLE = re.compile(r"^<!-- needs=stack -->\n```yaml\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 EXAMPLES = [
     pytest.param(text, id=f"{name_of(page)}-{number}")
     for page in PAGES

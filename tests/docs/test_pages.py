@@ -125,4 +125,4 @@ def test_each_message_in_the_troubleshooting_guide_exists_in_the_source() -> Non
 
 def test_each_reason_for_skipping_a_code_block_is_used_in_the_manual() -> None:
     text = "".join(page.read_text("utf-8") for page in PAGES)
-    assert [need for need in NEEDS if f" needs={need}\n" not in text] == []
+    assert [need for need in NEEDS if f"<!-- needs={need} -->" not in text] == []

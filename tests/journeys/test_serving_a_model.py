@@ -1,7 +1,6 @@
 """The guide to serving a model works as written, with the model from Hugging Face."""
 
 import os
-import re
 import subprocess
 import sys
 
@@ -13,7 +12,7 @@ from tests.docs import pages
 
 GUIDE = (pages.ROOT / "docs/guides/models.md").read_text("utf-8")
 #: The guide with the blocks that the tests of the manual leave out.
-(SECTION,) = pages.sections(re.sub(r" needs=index\n", "\n", GUIDE))
+(SECTION,) = pages.sections(GUIDE.replace("<!-- needs=index -->\n", ""))
 
 
 @pytest.fixture(scope="module")
