@@ -58,7 +58,7 @@ x-deploy: &deploy
     delay: 0s
 
 # The dispatch log: records which replica got which call, for router failover
-# (docs/internals/protocol.md).
+# (internals/protocol.md).
 x-handouts: &handouts
   type: volume
   source: handouts

@@ -3,7 +3,7 @@
  *
  *     FUNKER_FUNCTION=echo node replica.mjs
  *
- * The replica accepts one direct call (`isolation: container`). docs/internals/runtimes.md describes
+ * The replica accepts one direct call (`isolation: container`). internals/runtimes.md describes
  * what is missing here: the router, a handler in its own process, time-outs, CANCEL and lost callers.
  */
 

@@ -1,4 +1,4 @@
-"""Backup archives, independent of backends. docs/internals/backup-format.md specifies the format.
+"""Backup archives, independent of backends. internals/backup-format.md specifies the format.
 
 archive_format  the manifest, the summary and the rules for members (pure)
 writer          writes an archive to any binary stream, with a public key

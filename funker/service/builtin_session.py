@@ -1,7 +1,7 @@
 """The state machine for the calls of a built-in function: messages in, actions out. Pure.
 
 A built-in function acts as a replica with many slots in one process, and receives all calls through
-the router. It gives the same guarantees as a replica (docs/internals/protocol.md):
+the router. It gives the same guarantees as a replica (internals/protocol.md):
 
 - A call starts at most once. If the router resends it, the reply is ACCEPT or the outcome.
 - An outcome is kept until it is acknowledged, across reconnects and router failovers.

@@ -46,7 +46,8 @@ def is_test_file(path: str) -> bool:
 
 
 def is_document(path: str) -> bool:
-    """Whether a file of the clone is the manual's, or a record of the tests, and not code."""
+    """Whether a file of the clone is a page of text or a record of the tests, and not code."""
     is_readme_of_tests = path.startswith("tests/") and path.endswith("/README.md")
     is_at_the_top = path.endswith(".md") and "/" not in path
-    return path.startswith(("docs/", "tests/records/")) or is_readme_of_tests or is_at_the_top
+    has_only_documents = path.startswith(("docs/", "internals/", "tests/records/"))
+    return has_only_documents or is_readme_of_tests or is_at_the_top

@@ -1,1 +1,1 @@
-"""The contract for runtimes in any language. docs/internals/runtimes.md explains it."""
+"""The contract for runtimes in any language. internals/runtimes.md explains it."""

@@ -1,4 +1,4 @@
-"""The runtimes under test, one entry for each (docs/internals/runtimes.md).
+"""The runtimes under test, one entry for each (internals/runtimes.md).
 
 A new runtime needs an entry here, and a function in its language that implements the actions of
 `acts/python/handler.py`. Fields that differ from the defaults below are documented differences.
@@ -117,7 +117,7 @@ def _node(isolation: str) -> Runtime:
 
 
 def _example() -> Runtime:
-    """The example in docs/internals/runtimes.md: no handler, and the result is the body."""
+    """The example in internals/runtimes.md: no handler, and the result is the body."""
     return replace(
         _python("container"),
         name="example",

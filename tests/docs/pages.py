@@ -33,6 +33,14 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 QUICKSTART = ROOT / "docs/quickstart.md"
 TUTORIAL = ROOT / "docs/tutorial.md"
+#: The pages whose links are checked.
+DOCUMENTS = [
+    *sorted(ROOT.glob("*.md")),
+    *sorted((ROOT / "docs").rglob("*.md")),
+    *sorted((ROOT / "internals").glob("*.md")),
+    *sorted((ROOT / "examples").glob("*/README.md")),
+    *sorted((ROOT / "tests").rglob("README.md")),
+]
 
 
 def _has_examples(page: Path) -> bool:

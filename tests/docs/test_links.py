@@ -7,13 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.docs.pages import ROOT
-
-DOCUMENTS = [
-    *sorted(ROOT.glob("*.md")),
-    *sorted((ROOT / "docs").rglob("*.md")),
-    *sorted((ROOT / "tests").rglob("README.md")),
-]
+from tests.docs.pages import DOCUMENTS
 
 
 def anchors(document: Path) -> set[str]:

@@ -1,4 +1,4 @@
-"""Random workflows in Python and JavaScript keep the guarantee of docs/internals/workflows.md.
+"""Random workflows in Python and JavaScript keep the guarantee of internals/workflows.md.
 
 A seed determines the workflow and the random choices of the harness, but not how processes are
 scheduled. The assertions hold for every schedule, and a failure prints the trace of its job.

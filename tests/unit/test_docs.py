@@ -10,13 +10,8 @@ from funker.jobs.dashboard import dashboard_function
 from funker.jobs.files.requests import DOWNLOAD_REQUESTS, FILES_REQUESTS
 from funker.protocol.messages import KINDS
 from funker.reconciler.api import fleet_function
+from tests.docs.pages import DOCUMENTS, ROOT
 
-ROOT = Path(__file__).resolve().parents[2]
-DOCUMENTS = [
-    *sorted(ROOT.glob("*.md")),
-    *sorted((ROOT / "docs").rglob("*.md")),
-    *sorted((ROOT / "tests").rglob("README.md")),
-]
 #: Requests that only the dashboard sends.
 DASHBOARD_ONLY_REQUESTS = {"me", "invite", "invite_to_app", "tools"}
 
@@ -37,12 +32,16 @@ def test_the_index_lists_every_page() -> None:
     assert set(index.parent.rglob("*.md")) - linked_files(index) == {index}
 
 
+def test_the_page_for_contributors_lists_every_page_on_the_internals() -> None:
+    assert set(ROOT.glob("internals/*.md")) <= linked_files(ROOT / "CONTRIBUTING.md")
+
+
 def test_the_readme_leads_to_the_tutorial_and_the_index() -> None:
     assert {ROOT / "docs/tutorial.md", ROOT / "docs/README.md"} <= linked_files(ROOT / "README.md")
 
 
 def test_the_protocol_page_has_each_field_of_each_message() -> None:
-    text = (ROOT / "docs/internals/protocol.md").read_text(encoding="utf-8")
+    text = (ROOT / "internals/protocol.md").read_text(encoding="utf-8")
     row = r"^\| ([A-Z]+) \| [^|]+ \|(?: `([^`]+)`)? \|([^|]*)\|"
     rows = re.findall(row, text, re.MULTILINE)
     documented = {

@@ -15,9 +15,7 @@ from funker.router.core.scheduling import prefetch
 from funker.router.core.state import liveness, replicas
 from funker_runtime import replica, slot
 
-PAGE = " ".join(
-    (Path(__file__).parents[2] / "docs/internals/protocol.md").read_text("utf-8").split()
-)
+PAGE = " ".join((Path(__file__).parents[2] / "internals/protocol.md").read_text("utf-8").split())
 
 
 def duration(seconds):

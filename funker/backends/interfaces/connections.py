@@ -22,7 +22,7 @@ class Transport(transport.Transport, Protocol):
 
 
 class Controller(transport.Transport, Protocol):
-    """A connection to the router, for calls and queries (`QUERY`, docs/internals/protocol.md)."""
+    """A connection to the router, for calls and queries (`QUERY`, internals/protocol.md)."""
 
     def query(self, what: str, *, function: str = "", id: str = "", limit: int = 0) -> Any:
         """Return the JSON value of the reply. `what` is `status`, `calls`, `call` or `key`.

@@ -1,7 +1,7 @@
 """Failover decisions: when a standby router takes over from the active router. Pure.
 
 One router is active, and the others are standbys. Two active routers never run a call twice
-(docs/internals/protocol.md), but the callers of one can't reach the replicas of the other. So:
+(internals/protocol.md), but the callers of one can't reach the replicas of the other. So:
 
 - A standby never replaces a router that is merely slow. An open control port proves that a router
   is active, because the kernel accepts connections however busy the process is. `HUNG_TIMEOUT_S`

@@ -49,6 +49,7 @@ def test_a_job_fails_without_its_tools_and_engines_instead_of_skipping_tests():
     [
         ("docs/guides/jobs.md", {"check", "manual"}),
         ("README.md", {"check", "manual"}),
+        ("internals/design.md", {"check", "manual"}),
         ("tests/faults/README.md", {"check", "manual"}),
         ("tests/docs/test_pages.py", {"check", "manual"}),
         ("tests/unit/cli/test_main.py", {"check", "in-process"}),

@@ -1,4 +1,4 @@
-"""Runs and replays durable workflows. docs/internals/workflows.md describes the model.
+"""Runs and replays durable workflows. internals/workflows.md describes the model.
 
 replay          decides which outcome the handler sees next, and which steps may begin
 effect_steps    converts between Funker's own effects and the steps that record them

@@ -1,6 +1,6 @@
 """Decides which outcome a workflow's handler sees next, and which steps may begin. Pure.
 
-node/replay.mjs has the same rules, and docs/internals/workflows.md explains them.
+node/replay.mjs has the same rules, and internals/workflows.md explains them.
 """
 
 from __future__ import annotations
