@@ -15,7 +15,7 @@ from typing import Literal, NamedTuple
 
 Unit = Literal["text", "count", "switch", "flag", "duration", "size", "port", "networks", "list"]
 BackendName = Literal["swarm", "local"]
-#: The option groups, in the order of `--help`.
+#: The option groups, in the order of `funker help up`.
 Group = Literal[
     "HTTP and HTTPS",
     "Images and registry",
@@ -296,7 +296,7 @@ _ROWS = (
     ControllerSetting("FUNKER_REGISTRY_SUBNET", only="swarm"),
 )  # fmt: skip
 
-#: All settings by variable. Within a group, `--help` lists them in this order.
+#: All settings by variable. Within a group, the help lists them in this order.
 CONTROLLER_SETTINGS = {row.variable: row for row in _ROWS}
 #: The settings that are stored as secrets, by variable.
 SECRETS = {row.variable: row.secret for row in _ROWS if row.secret}

@@ -5,7 +5,7 @@ inside functions, so that `funker --help` starts quickly.
 
 main              entry point: runs a command line, and handles errors and signals
 command_tree      the table of commands, the global options and the parser
-help              `-h`, `--help`, and suggestions for unknown commands and options
+help              help pages, and suggestions for unknown commands and options
 commands          one module per command or command group
 views             terminal formatting of results, call trees and function status
 session           selects and connects the backend

@@ -17,7 +17,7 @@ from funker.cli.help.examples import EXAMPLES
 from funker.cli.help.formatting import Command, Group, RootGroup
 from funker.cli.session import BackendName, Session
 
-#: The commands by heading, in the order of `funker --help`. `funker -h` describes only the first
+#: The commands by heading, in the order of `funker help`. `funker --help` describes only the first
 #: group. Each is a `MODULE:NAME` in `funker.cli.commands`, and is imported only when it is needed.
 COMMAND_GROUPS = {
     "Common": {
@@ -194,9 +194,12 @@ def _import_command(name: str) -> Callable[..., None] | typer.Typer:
     return command
 
 
-def root_command(name: str = "", *, only_summaries: bool = False) -> Any:
+def root_command(
+    name: str = "", *, only_summaries: bool = False, has_complete_help: bool = False
+) -> Any:
     """Return the command tree of `parser`. Typer has no public name for its class."""
     root: Any = typer.main.get_command(parser(name, only_summaries=only_summaries))
+    root.has_complete_help = has_complete_help
     # Typer moves commands with subcommands to the end.
     root.commands = {each: root.commands[each] for each in COMMANDS if each in root.commands}
     return root

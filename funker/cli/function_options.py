@@ -11,9 +11,10 @@ import inspect
 import os
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any, Literal
+from typing import TYPE_CHECKING, Annotated, Any, Literal, get_args
 
 from funker.cli.exit_codes import UsageError
+from funker.cli.foreground.decisions import DECISIONS, Decision
 from funker.cli.options import setting_option
 from funker.spec.settings_table import SETTINGS, field_of
 
@@ -31,6 +32,14 @@ _TYPES = {
     "duration": str,
     "size": str,
 }
+#: The names of the types that stand for a group of options.
+_GROUP_TYPES = (
+    "FunctionOptions",
+    "BuildOptions",
+    "UpdateOptions",
+    "TemporaryOptions",
+    "ControllerOptions",
+)
 
 
 class FunctionOptions:
@@ -148,12 +157,27 @@ class UpdateOptions(FunctionOptions):
         ]
 
 
+class TemporaryOptions(FunctionOptions):
+    """The function settings of `funker dev` and `funker run`.
+
+    Those that are always off there aren't listed. They are still accepted, so that one script can
+    pass the same options to `deploy`.
+    """
+
+    @staticmethod
+    def parameters() -> list[inspect.Parameter]:
+        parameters = FunctionOptions.parameters()
+        for parameter in parameters:
+            _, option = get_args(parameter.annotation)
+            option.hidden = Decision.OFF in DECISIONS[parameter.name]
+        return parameters
+
+
 def expand_options(command: Callable[..., None]) -> Callable[..., None]:
     """Replace a command's `FunctionOptions` or `ControllerOptions` parameter with its options."""
     # Compare the annotations as strings: evaluating them would slow down every command.
     annotations = inspect.get_annotations(command)
-    group_types = ("FunctionOptions", "BuildOptions", "UpdateOptions", "ControllerOptions")
-    group_name = next((name for name, hint in annotations.items() if hint in group_types), None)
+    group_name = next((name for name, hint in annotations.items() if hint in _GROUP_TYPES), None)
     if group_name is None:
         return command
     signature = inspect.signature(command, eval_str=True)

@@ -48,6 +48,7 @@ def main(arguments: Sequence[str] | None = None) -> NoReturn:
 def run(argv: Sequence[str]) -> int:
     """Run one command, print any error, and return the exit code."""
     debug = "--debug" in argv or os.environ.get("FUNKER_DEBUG", "") not in ("", "0", "false")
+    is_help_command = _command_name(argv) == "help"
     argv = _expand_help(argv)
     name = _command_name(argv)
     given: list[Given] = []
@@ -55,7 +56,9 @@ def run(argv: Sequence[str]) -> int:
     output.set_sources(())
     try:
         is_about_funker = len(argv) == 1 and argv[0] in ("-h", "--help", "--version")
-        command = root_command(name, only_summaries=is_about_funker)
+        command = root_command(
+            name, only_summaries=is_about_funker, has_complete_help=is_help_command
+        )
         given += given_values(command, argv)
         for warning in overridden_values(given):
             output.warn(warning)

@@ -93,8 +93,8 @@ def page() -> str:
     common = _common(commands)
     return markdown.page(
         "The command line",
-        "All commands and their options. `funker COMMAND -h` shows the common options on one "
-        "screen. `funker COMMAND --help` and `funker help COMMAND` show all. See also the "
+        "All commands and their options. `funker COMMAND --help` shows the common options on "
+        "one screen, and `funker help COMMAND` shows all. See also the "
         "[exit statuses](errors.md#exit-statuses).",
         "If an option that takes a single value is given twice, the last value counts, and Funker "
         "prints a warning.",
@@ -111,7 +111,7 @@ def page() -> str:
         "## Options for functions",
         f"{_listed(command.link for command in of_functions)} take these options. A "
         "function [keeps them](../guides/deploying.md#redeploying) until a command changes them.",
-        *_grouped(of_functions[0].of_functions),
+        *_grouped(max((each.of_functions for each in of_functions), key=len)),
     )
 
 

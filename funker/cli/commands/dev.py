@@ -14,7 +14,7 @@ from funker.cli import options, output
 from funker.cli.commands import logs, run
 from funker.cli.exit_codes import UsageError
 from funker.cli.foreground import group
-from funker.cli.function_options import FunctionOptions
+from funker.cli.function_options import TemporaryOptions
 from funker.cli.projects import reject_environment_as_variable
 from funker.cli.selection import Request, Selection
 from funker.cli.session import Session
@@ -36,7 +36,7 @@ def dev(
     name: run.Name = None,
     http: run.Http = None,
     *,
-    flags: FunctionOptions,
+    flags: TemporaryOptions,
     file: options.ProjectFile = None,
     environment: options.ProjectEnvironment = None,
 ) -> None:

@@ -17,7 +17,7 @@ from funker.cli.commands.logs import print_line
 from funker.cli.exit_codes import UsageError
 from funker.cli.foreground import debugging, group
 from funker.cli.foreground.function import Foreground, show_call
-from funker.cli.function_options import FunctionOptions
+from funker.cli.function_options import TemporaryOptions
 from funker.cli.output import Format
 from funker.cli.projects import reject_environment_as_variable
 from funker.cli.selection import Request
@@ -71,7 +71,7 @@ def run(
     name: Name = None,
     http: Http = None,
     *,
-    flags: FunctionOptions,
+    flags: TemporaryOptions,
     file: options.ProjectFile = None,
     environment: options.ProjectEnvironment = None,
 ) -> None:
@@ -149,7 +149,7 @@ def run(
     raise typer.Exit(code)
 
 
-def require_replicas(flags: FunctionOptions) -> None:
+def require_replicas(flags: TemporaryOptions) -> None:
     """Raise `UsageError` for `--replicas 0`."""
     if flags.values.get("replicas") == 0:
         raise UsageError(

@@ -1,27 +1,38 @@
-"""The options that `-h` shows if a command's complete help doesn't fit on one screen."""
+"""The options that `--help` shows if a command's complete help doesn't fit on one screen."""
 
-from funker.spec.settings_table import SETTINGS
-
-#: The function settings that `-h` shows for each command that has them.
-COMMON_SETTINGS = tuple(setting.flag for setting in SETTINGS.values() if setting.is_common)
-#: By command, in the order in which `-h` lists them. Commands that aren't listed show all options.
+#: By command, in the order in which `--help` lists them. Other commands show all their options.
 COMMON_OPTIONS: dict[str, tuple[str, ...]] = {
-    "dev": ("--http", "--name", "--environment"),
+    "dev": (
+        *("--http", "--name", "--environment", "--env", "--env-file", "--port", "--isolation"),
+        "--timeout",
+    ),
     "up": (
         *("--backend", "--http", "--https", "--email", "--with-registry", "--notify", "--backup"),
         *("--reset", "--dry-run"),
     ),
-    "deploy": ("--image", "--environment", "--unset", "--dry-run"),
-    "update": ("--unset", "--dry-run"),
+    "deploy": (
+        *("--image", "--port", "--public", "--http-host", "--env", "--secret", "--min", "--max"),
+        *("--isolation", "--timeout", "--schedule", "--environment", "--dry-run"),
+    ),
+    "update": (
+        *("--env", "--secret", "--public", "--http-host", "--min", "--max", "--timeout"),
+        *("--schedule", "--unset", "--dry-run"),
+    ),
     "call": (
-        *("--data", "--content-type", "--stream", "--repeat", "--concurrency"),
-        *("--verbose", "--output"),
+        *("--data", "--content-type", "--stream", "--timeout", "--deadline", "--verbose"),
+        "--output",
     ),
     "logs": ("--follow", "--tail", "--since", "--timestamps", "--call", "--environment", "--json"),
-    "run": ("--call", "--restart", "--name"),
-    "build": ("--name", "--tag", "--image", "--dockerfile", "--target", "--base", "--output"),
+    "run": (
+        *("--call", "--restart", "--name", "--env", "--env-file", "--port", "--isolation"),
+        "--timeout",
+    ),
+    "build": (
+        *("--name", "--tag", "--image", "--port", "--dockerfile", "--target", "--base"),
+        "--output",
+    ),
     "submit": (
         *("--data", "--delay", "--at", "--priority", "--idempotency-key", "--callback"),
-        *("--retries", "--output"),
+        *("--retries", "--timeout", "--output"),
     ),
 }

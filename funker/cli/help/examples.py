@@ -1,4 +1,4 @@
-"""The examples at the end of `--help`, for the commands with many options."""
+"""The examples at the end of `funker help COMMAND`, for the commands with many options."""
 
 #: Usage examples by command name. Commands listed here also get grouped options.
 EXAMPLES = {

@@ -1,4 +1,4 @@
-"""The layout of help pages: `--help` shows everything, and `-h` fits on one screen.
+"""The layout of help pages: `--help` fits on one screen, and `funker help` shows everything.
 
 Typer's own grouping needs rich, a slow import. Contexts, formatters and parameters are untyped
 because typer has no public names for their classes.
@@ -14,14 +14,14 @@ from typing import Any, get_args
 from typer.core import TyperCommand, TyperGroup, TyperOption
 
 from funker.backends import controller_settings
-from funker.cli.help.common_options import COMMON_OPTIONS, COMMON_SETTINGS
+from funker.cli.help.common_options import COMMON_OPTIONS
 from funker.spec import settings_table
 
-#: Maximum number of lines of `-h`, at 80 columns.
+#: Maximum number of lines of `--help`, at 80 columns.
 SCREEN_LINES = 30
 #: The group of options that don't set `rich_help_panel`.
 GENERAL = "General"
-#: All option groups, in the order in which `--help` lists them.
+#: All option groups, in the order in which the complete help lists them.
 GROUPS: tuple[str, ...] = (
     *get_args(settings_table.Group),
     *get_args(controller_settings.Group),
@@ -29,8 +29,6 @@ GROUPS: tuple[str, ...] = (
 )
 #: Width of the column of option names, so that all groups line up.
 _NAME_WIDTH = 24
-#: Key in `Context.meta`: whether the user asked for `-h`.
-_IS_SHORT = "funker.short_help"
 
 #: A name and its description.
 Row = tuple[str, str]
@@ -39,10 +37,6 @@ Row = tuple[str, str]
 class Command(TyperCommand):
     """A command without subcommands. One with examples also has its options in groups."""
 
-    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
-        ctx.meta[_IS_SHORT] = _asks_for_short_help(args)
-        return super().parse_args(ctx, args)
-
     def collect_usage_pieces(self, ctx: Any) -> list[str]:
         """Omit the braces that typer puts around required arguments, as Docker does."""
         pieces = super().collect_usage_pieces(ctx)
@@ -50,9 +44,9 @@ class Command(TyperCommand):
 
     def get_help(self, ctx: Any) -> str:
         complete = super().get_help(ctx)
-        if ctx.meta.get(_IS_SHORT) and len(complete.splitlines()) > SCREEN_LINES:
-            return self._short_help(ctx)
-        return complete
+        if ctx.find_root().command.has_complete_help or len(complete.splitlines()) <= SCREEN_LINES:
+            return complete
+        return self._short_help(ctx)
 
     def format_options(self, ctx: Any, formatter: Any) -> None:
         _write_section(formatter, "Arguments", self._argument_rows())
@@ -88,11 +82,8 @@ class Command(TyperCommand):
         ]
         global_options = ctx.find_root().command.params
         by_flag = {flag: option for option in (*global_options, *options) for flag in option.opts}
-        flags = COMMON_OPTIONS.get(ctx.command_path.partition(" ")[2])
-        common = options
-        if flags:
-            settings = [flag for flag in COMMON_SETTINGS if flag in by_flag]
-            common = [by_flag[flag] for flag in (*flags, *settings)]
+        path = ctx.command_path.partition(" ")[2]
+        common = [by_flag[flag] for flag in COMMON_OPTIONS.get(path, ())] or options
         formatter = ctx.make_formatter()
         self.format_usage(ctx, formatter)
         formatter.write_paragraph()
@@ -102,7 +93,7 @@ class Command(TyperCommand):
         _write_section(formatter, "Arguments", arguments)
         _write_section(formatter, "Common options", [_short_row(option) for option in common])
         formatter.write_paragraph()
-        formatter.write_text(f"`{ctx.command_path} --help` describes all {len(options)} options.")
+        formatter.write_text(f"`funker help {path}` describes all {len(options)} options.")
         return str(formatter.getvalue().rstrip("\n"))
 
 
@@ -118,12 +109,11 @@ class Group(TyperGroup):
 class RootGroup(Group):
     """`funker` itself. The `rich_help_panel` of each command is the heading of its group."""
 
-    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
-        ctx.meta[_IS_SHORT] = _asks_for_short_help(args)
-        return super().parse_args(ctx, args)
+    #: Whether this command and those below it show their complete help, as for `funker help`.
+    has_complete_help = False
 
     def format_options(self, ctx: Any, formatter: Any) -> None:
-        if not ctx.meta.get(_IS_SHORT):
+        if self.has_complete_help:
             super().format_options(ctx, formatter)
             return
         (first_heading, first_rows), *others = self._groups().items()
@@ -135,14 +125,15 @@ class RootGroup(Group):
         name_width = max(map(len, self.commands))
         _write_groups(formatter, "Commands", self._groups(), name_width=name_width)
 
-    def format_epilog(self, ctx: Any, formatter: Any) -> None:
+    def format_epilog(self, ctx: Any, formatter: Any) -> None:  # noqa: ARG002
         formatter.write_paragraph()
         formatter.write_text("Start with: funker new hello")
-        formatter.write_text("`funker COMMAND -h` shows a command's common options, --help all.")
-        if ctx.meta.get(_IS_SHORT):
+        formatter.write_text(
+            "`funker COMMAND --help` shows common options, and `funker help COMMAND` all."
+        )
+        if not self.has_complete_help:
             formatter.write_text(
-                f"`funker --help` describes all {len(self.commands)} commands and the global "
-                "options."
+                f"`funker help` describes all {len(self.commands)} commands and the global options."
             )
 
     def _groups(self) -> dict[str, list[Row]]:
@@ -152,10 +143,6 @@ class RootGroup(Group):
             row = (name, _first_sentence(command.help))
             groups.setdefault(command.rich_help_panel, []).append(row)
         return groups
-
-
-def _asks_for_short_help(args: Sequence[str]) -> bool:
-    return "-h" in args and "--help" not in args
 
 
 def _first_sentence(text: str) -> str:

@@ -30,13 +30,15 @@ def from_parser(
         name = message.removeprefix("No such command ").rstrip(".").strip("'\"")
         message = f"no such command: {name}"
         hint = suggestions.for_command(name, _path(context), context.command.commands)
+        hint = hint or f"See `{context.command_path} --help`."
     elif option and hasattr(error, "possibilities"):
         message = f"{context.command_path}: no such option: {option}"
-        hint = _option_hint(option, context, argv, global_options)
+        complete_help = f"funker help {_path(context)}".strip()
+        hint = _option_hint(option, context, argv, global_options) or f"See `{complete_help}`."
     else:
         message = f"{context.command_path}: {_simplify_message(message)}"
         hint = _usage(context)
-    return UsageError(message, hint=hint or f"See `{context.command_path} --help`.")
+    return UsageError(message, hint=hint)
 
 
 def misused_option(given: Sequence[Given], command: Any) -> UsageError | None:

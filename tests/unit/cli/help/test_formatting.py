@@ -1,4 +1,4 @@
-"""`-h`, `--help` and `funker help`: groups, examples, and the short form."""
+"""`--help` and `funker help`: groups, examples, and the short form."""
 
 from __future__ import annotations
 
@@ -44,18 +44,19 @@ def test_every_command_with_more_than_20_options_is_grouped():
 
 @pytest.mark.parametrize("name", EXAMPLES)
 def test_each_option_is_listed_exactly_once(run_cli, name):
-    code, out, _ = run_cli(name, "--help")
+    code, out, _ = run_cli("help", name)
     listed = [flag for flags in flags_by_group(out).values() for flag in flags]
     declared = [
         flag
         for option in options_of(command_of(name))
+        if not option.hidden
         for flag in (*option.opts, *option.secondary_opts)
     ]
     assert (code, sorted(listed)) == (0, sorted([*declared, "-h", "--help"]))
 
 
 def test_deploy_groups_its_own_options_with_the_function_settings(run_cli):
-    groups = flags_by_group(run_cli("deploy", "--help")[1])
+    groups = flags_by_group(run_cli("help", "deploy")[1])
     assert groups["Scaling"] == [
         "--replicas",
         "--worker",
@@ -78,7 +79,7 @@ def test_deploy_groups_its_own_options_with_the_function_settings(run_cli):
 
 @pytest.mark.parametrize("name", EXAMPLES)
 def test_the_help_ends_with_three_examples_that_parse(run_cli, name):
-    examples = run_cli(name, "--help")[1].partition("\nExamples:\n")[2]
+    examples = run_cli("help", name)[1].partition("\nExamples:\n")[2]
     lines = [words for line in examples.splitlines() if (words := shlex.split(line, comments=True))]
     assert len(lines) == 3
     for program, *words in lines:
@@ -97,7 +98,7 @@ def terminal(monkeypatch):
 
 
 def test_every_command_is_in_one_group_with_a_summary_of_one_line(run_cli):
-    section = run_cli("--help")[1].partition("\nCommands:\n")[2].partition("\n\n")[0]
+    section = run_cli("help")[1].partition("\nCommands:\n")[2].partition("\n\n")[0]
     groups = {}
     for line in section.splitlines():
         if heading := re.fullmatch(r" (\w.*?) -+", line):
@@ -112,15 +113,15 @@ def test_every_command_is_in_one_group_with_a_summary_of_one_line(run_cli):
 
 @pytest.mark.parametrize("name", [name for name in COMMANDS if hasattr(COMMANDS[name], "commands")])
 def test_short_help_names_every_subcommand_without_cutting_a_summary(run_cli, name):
-    text = run_cli(*name.split(), "-h")[1].partition("\n")[2]
+    text = run_cli(*name.split(), "--help")[1].partition("\n")[2]
     assert set(COMMANDS[name].commands) <= set(re.findall(r"\w+", text))
     assert "..." not in text
 
 
 @pytest.mark.parametrize("name", COMMANDS)
 def test_short_help_fits_on_one_screen(run_cli, name):
-    code, short, err = run_cli(*name.split(), "-h")
-    complete = run_cli(*name.split(), "--help")[1]
+    code, short, err = run_cli(*name.split(), "--help")
+    complete = run_cli("help", *name.split())[1]
     assert (code, err) == (0, "")
     assert len(short.splitlines()) <= 30, "list fewer options in COMMON_OPTIONS"
     assert max(map(len, short.splitlines())) <= 80
@@ -128,31 +129,56 @@ def test_short_help_fits_on_one_screen(run_cli, name):
         assert short == complete
     elif name:
         count = len([option for option in options_of(COMMANDS[name]) if not option.hidden])
-        assert short.endswith(f"\n`funker {name} --help` describes all {count} options.\n")
+        assert short.endswith(f"\n`funker help {name}` describes all {count} options.\n")
     else:
-        assert f"`funker --help` describes all {len(COMMANDS[''].commands)} commands" in short
+        assert f"`funker help` describes all {len(COMMANDS[''].commands)} commands" in short
 
 
 @pytest.mark.parametrize("name", COMMON_OPTIONS)
 def test_short_help_lists_the_common_options(run_cli, name):
-    listed = re.findall(r"(?m)^  (?:-\w, )?(--[\w-]+)", run_cli(*name.split(), "-h")[1])
+    listed = re.findall(r"(?m)^  (?:-\w, )?(--[\w-]+)", run_cli(*name.split(), "--help")[1])
     assert set(COMMON_OPTIONS[name]) <= set(listed)
+
+
+@pytest.mark.parametrize(
+    ("name", "shown", "omitted"),
+    [
+        ("deploy", "--http-host --isolation", ""),
+        ("up", "--http", "--jobs-on --new-jobs --move-jobs --resume"),
+        ("call", "--data", "--address --router --repeat"),
+    ],
+)
+def test_short_help_has_what_a_first_use_needs_and_no_expert_options(run_cli, name, shown, omitted):
+    flags = set(re.findall(r"--[\w-]+", run_cli(name, "--help")[1]))
+    assert flags >= set(shown.split())
+    assert flags.isdisjoint(omitted.split())
+
+
+@pytest.mark.parametrize("name", ["dev", "run"])
+@pytest.mark.parametrize("words", ["--watch 1m", "--no-replay-check", "--url-check"])
+def test_options_without_an_effect_are_accepted_but_not_listed(run_cli, name, words):
+    flag = words.split()[0]
+    assert flag in run_cli("help", "deploy")[1]
+    assert flag not in run_cli("help", name)[1]
+    command_of(name).make_context(name, words.split())  # raises if invalid
 
 
 @pytest.mark.parametrize(
     ("words", "same"),
     [
-        ("help", "--help"),
-        ("help help", "--help"),
-        ("help deploy", "deploy --help"),
-        ("help jobs ls", "jobs ls --help"),
-        ("help deploy --backend local", "deploy --help"),
-        ("help deploy . -m", "deploy --help"),
-        ("help rm -- add", "rm --help"),
+        ("", "--help"),
+        ("-h", "--help"),
+        ("help help", "help"),
+        ("--debug help deploy", "help deploy"),
+        ("help jobs ls --all", "help jobs ls"),
+        ("help deploy --backend local", "help deploy"),
+        ("help deploy . -m", "help deploy"),
+        ("help rm -- add", "help rm"),
         ("--help deploy", "deploy --help"),
-        ("-h deploy", "deploy -h"),
-        ("deploy . --min 0 -h", "deploy -h"),
+        ("-h deploy", "deploy --help"),
+        ("deploy . --min 0 -h", "deploy --help"),
         ("deploy -h --help", "deploy --help"),
+        ("call help --help", "call --help"),
         ("help stop", "stop"),
     ],
 )
@@ -164,6 +190,6 @@ def test_grouped_help_does_not_import_rich_or_docker():
     statement = (
         "import contextlib, io\nfrom funker.cli import main\n"
         "with contextlib.redirect_stdout(io.StringIO()):\n"
-        "    assert main.run(['deploy', '--help']) == 0"
+        "    assert main.run(['help', 'deploy']) == 0"
     )
     assert loaded_by(statement, ["rich", "docker"]) == []

@@ -110,7 +110,9 @@ def test_the_hint_suggests_the_intended_command_or_option(hint, line, expected):
     ],
 )
 def test_nothing_unrelated_or_destructive_is_suggested(hint, line):
-    assert re.fullmatch(r"See `funker [\w ]*--help`\.|Did you mean --resume\?", hint(line))
+    assert re.fullmatch(
+        r"See `funker (help[\w ]*|[\w ]*--help)`\.|Did you mean --resume\?", hint(line)
+    )
 
 
 @pytest.mark.parametrize("path", COMMANDS)
