@@ -6,7 +6,7 @@ FUNKER_HTTP_TRACEBACKS  `1`: error responses include the function's traceback
 FUNKER_ACCESS_LOG       `1`: write one line of JSON per request to standard output
 FUNKER_MAX_BODY         the maximum size of a request or response body, in bytes, except for streams
                         and web apps (16 MiB)
-FUNKER_GATEWAY_PROCESSES  the number of processes (one for each CPU, and at most 4)
+FUNKER_GATEWAY_PROCESSES  the number of processes of a gateway (one for each CPU, and at most 4)
 FUNKER_OPENFAAS_PRIVATE  `1`: functions deployed by OpenFaaS clients require a token over HTTP
 FUNKER_TRUSTED_PROXIES  comma-separated addresses and networks of the proxies whose
                         `X-Forwarded-*` headers are trusted

@@ -6,7 +6,7 @@ import contextlib
 import functools
 import re
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, NamedTuple, Self
 
 from funker.spec import FunctionConfig, SpecError
@@ -30,7 +30,6 @@ class Option(NamedTuple):
     #: As in `--help`: `-e, --env NAME=VALUE`.
     typed: str
     meaning: str
-    default: str = ""
     variable: str = ""
     group: str = ""
 
@@ -51,11 +50,14 @@ class Option(NamedTuple):
         setting = _setting(parameter)
         if (setting and setting.swarm_only_hint) or parameter.name in command.for_swarms:
             notes.append("Swarm only.")
+        if default:
+            notes.append(f"Default: `{default}`.")
+        if parameter.envvar:
+            notes.append(f"Variable: `{parameter.envvar}`.")
         return cls(
             name=parameter.name,
             typed=parameter.metavar if is_argument else typed,
             meaning=" ".join(notes),
-            default=default and f"`{default}`",
             variable=parameter.envvar or "",
             group=parameter.rich_help_panel or "",
         )
@@ -68,28 +70,23 @@ class Command:
         self.name = name
         self.parser = parser
         self.for_swarms = sources.SWARM_OPTIONS.get(name, set())
-        parameters = [Option.read(each, self) for each in parser.params if not each.hidden]
-        names = {each.name for each in parser.params}
-        shared = SETTINGS.keys() if names >= SETTINGS.keys() else set()
-        #: The options for a function's settings, if the command has all.
-        self.of_functions = [each for each in parameters if each.name in shared]
-        own = [each for each in parameters if each.name not in shared]
+        options = [Option.read(each, self) for each in parser.params if not each.hidden]
+        has_settings = name in sources.SETTING_COMMANDS
+        #: The options for a function's settings.
+        self.of_functions = [each for each in options if has_settings and each.name in SETTINGS]
+        own = [each for each in options if each not in self.of_functions]
         #: All others, after the arguments.
         self.options = sorted(own, key=lambda each: each.typed.startswith("-"))
 
     @property
     def link(self) -> str:
-        return f"[`{self.name}`]({markdown.anchor(self.name)})"
-
-    @property
-    def summary(self) -> str:
-        return markdown.prose(" ".join(self.parser.help.strip().split("\n\n")[0].split()))
+        return f"[`{self.name.removeprefix('funker ')}`]({markdown.anchor(self.name)})"
 
 
 def page() -> str:
     """Return the page. Raises `ValueError` like `Option.read`."""
     everywhere, *commands = read()
-    of_functions = [command for command in commands if command.of_functions]
+    settings = max((command.of_functions for command in commands), key=len)
     common = _common(commands)
     return markdown.page(
         "The command line",
@@ -98,20 +95,21 @@ def page() -> str:
         "[exit statuses](errors.md#exit-statuses).",
         "If an option that takes a single value is given twice, the last value counts, and Funker "
         "prints a warning.",
-        *_overview(commands),
+        _overview(commands),
         "## Global options",
         f"{_listed(f'`{option}`' for option in sources.ANYWHERE)} may stand before or after the "
         "command's name.",
         _options(everywhere.options),
         "## Common options",
-        "Some commands print a bare name or text. They have no table, and ignore `FUNKER_OUTPUT`.",
-        # The sentence above describes the other form of --output.
-        _options([option for option in common if option.flag != "--output" or option.variable]),
-        *(part for command in commands for part in _section(command, common)),
+        "These options mean the same in each command that takes them.",
+        _options(common),
+        "Commands that print a bare name or text have no table, and ignore `FUNKER_OUTPUT`.",
+        *(part for command in commands for part in _section(command, common, settings)),
         "## Options for functions",
-        f"{_listed(command.link for command in of_functions)} take these options. A "
-        "function [keeps them](../guides/deploying.md#redeploying) until a command changes them.",
-        *_grouped(max((each.of_functions for each in of_functions), key=len)),
+        "A function [keeps these options](../guides/deploying.md#redeploying) until a command "
+        "changes them. The last column has the [label](labels.md#settings) or the "
+        "[variable](variables.md#replicas) that replaces an option in a stack file.",
+        *_grouped(settings),
     )
 
 
@@ -132,20 +130,25 @@ def _commands(group: Any, path: str) -> Iterator[Command]:
             yield from _commands(parser, f"{path} {name}")
 
 
-def _overview(commands: list[Command]) -> Iterator[str]:
-    """Yield a table of commands for each group of `funker --help`."""
-    for heading, names in sources.command_tree.COMMAND_GROUPS.items():
-        rows = [(each.link, each.summary) for each in commands if each.name.split()[1] in names]
-        yield markdown.table((heading, "What it does"), rows)
+def _overview(commands: list[Command]) -> str:
+    """Return a table with a row for each group of `funker --help`."""
+    rows = [
+        (heading, ", ".join(each.link for each in commands if each.name.split()[1] in names))
+        for heading, names in sources.command_tree.COMMAND_GROUPS.items()
+    ]
+    return markdown.table(("Group", "Commands"), rows)
 
 
 def _common(commands: list[Command]) -> list[Option]:
-    """Return the options that many commands have with the same meaning."""
-    found = Counter(each for command in commands for each in command.options)
-    return [each for each, n in found.items() if n > 2 and each.flag in sources.COMMON]
+    """Return the most frequent form of each option that many commands have."""
+    counts = Counter(each for command in commands for each in command.options)
+    return [
+        max((option for option in counts if option.flag == flag), key=counts.__getitem__)
+        for flag in sources.COMMON
+    ]
 
 
-def _section(command: Command, common: list[Option]) -> Iterator[str]:
+def _section(command: Command, common: list[Option], settings: list[Option]) -> Iterator[str]:
     yield f"## {command.name}"
     yield markdown.prose(command.parser.help.strip())
     if command.name in sources.SWARM_COMMANDS:
@@ -153,31 +156,50 @@ def _section(command: Command, common: list[Option]) -> Iterator[str]:
     usage = command.parser.get_usage(_context(command.parser, command.name))
     usage = usage.removeprefix("Usage: ")
     yield f"`{' '.join(usage.split())}`"
-    yield _options(command.options, common)
-    if command.of_functions:
-        yield "It also takes the [options for functions](#options-for-functions)."
+    yield _options([option for option in command.options if option not in common])
+    if shared := [option for option in command.options if option in common]:
+        yield f"[Common options](#common-options): {_flags(shared)}."
+    if taken := command.of_functions:
+        link = "[options for functions](#options-for-functions)"
+        omitted = [option for option in settings if option not in taken]
+        if not omitted:
+            yield f"It also takes all {link}."
+        elif len(omitted) < len(taken):
+            yield f"It also takes the {link}, except {_flags(omitted)}."
+        else:
+            yield f"It also takes these {link}: {_flags(taken)}."
     if command.parser.epilog:
         yield markdown.code(command.parser.epilog, "sh")
 
 
 def _grouped(options: Sequence[Option]) -> Iterator[str]:
-    """Yield a heading and a table for each option group."""
+    """Yield a heading and a table for each group of a function's settings."""
     for group in sources.GROUPS:
-        if members := [option for option in options if option.group == group]:
+        rows = [
+            (f"`{option.typed}`", option.meaning, _in_stack_file(SETTINGS[option.name]))
+            for option in options
+            if option.group == group
+        ]
+        if rows:
             yield f"### {group}"
-            yield _options(members)
+            yield markdown.table(("Name", "Meaning", "In a stack file"), rows)
 
 
-def _options(options: Sequence[Option], common: Sequence[Option] = ()) -> str:
-    """Return a table of options. Its last row names the `common` options among them."""
-    rows = [
-        (f"`{o.typed}`", o.meaning, o.default, o.variable and f"`{o.variable}`")
-        for o in options
-        if o not in common
-    ]
-    if names := [re.split(r"[, ]", each.typed)[0] for each in options if each in common]:
-        rows.append(("`" + "`, `".join(names) + "`", "[Common options](#common-options).", "", ""))
-    return markdown.table(("Name", "Meaning", "Default", "Variable"), rows)
+def _in_stack_file(setting: Setting) -> str:
+    # The label of a setting that replicas read from a variable usually only informs people.
+    has_label = not setting.variable or setting.label in sources.USER_LABELS
+    names = (setting.label if has_label else "", setting.variable)
+    return ", ".join(f"`{name}`" for name in names if name)
+
+
+def _options(options: Sequence[Option]) -> str:
+    return markdown.table(
+        ("Name", "Meaning"), ((f"`{option.typed}`", option.meaning) for option in options)
+    )
+
+
+def _flags(options: Iterable[Option]) -> str:
+    return ", ".join(f"`{option.flag}`" for option in options)
 
 
 def _context(parser: Any, name: str = "funker") -> Any:
@@ -190,7 +212,7 @@ def _default(parameter: Any) -> tuple[str, str]:
     Raises `ValueError` if the text states another default.
     """
     text = parameter.help or ""
-    if parameter.default not in (None, "") and parameter.default is not False:  # but keep 0
+    if parameter.default not in (None, "") and not isinstance(parameter.default, bool):
         return str(parameter.default), text
     if not (setting := _setting(parameter)) or not (match := _stated.search(text)):
         return "", text

@@ -47,19 +47,6 @@ def defaults(module: ModuleType) -> dict[str, str]:
     return found
 
 
-def read_by(module: ModuleType, prefixes: tuple[str, ...]) -> list[str]:
-    """Return the variables that the module's code reads, in order."""
-    found = [
-        str(node.args[0].value)
-        for node in ast.walk(ast.parse(inspect.getsource(module)))
-        if isinstance(node, ast.Call)
-        and isinstance(node.func, ast.Attribute)
-        and node.func.attr == "get"
-        and isinstance(node.args[0], ast.Constant)
-    ]
-    return [name for name in dict.fromkeys(found) if name.startswith(prefixes)]
-
-
 def _assigned(function: ast.AST) -> dict[str, ast.expr]:
     """Map local names to their expressions, if assigned only once."""
     found: dict[str, ast.expr] = {}

@@ -8,7 +8,7 @@ import re
 from types import ModuleType
 
 from funker.spec.settings_table import SETTINGS
-from reference_pages import command_line, markdown, sources
+from reference_pages import markdown, sources
 from reference_pages.comments import comments
 from reference_pages.rows import rows
 
@@ -37,43 +37,30 @@ def page() -> str:
         if name in words and isinstance(value, str) and value.startswith(_PREFIX)
     }
     descriptions |= {name: row.meaning for row in rows(text, _PREFIX) for name in row.names}
-    options = {
-        option.name: option for command in command_line.read() for option in command.of_functions
-    }
-    # Replicas read the other settings from variables, so their labels only inform people.
-    settings = {
-        each.label: options[name]
-        for name, each in SETTINGS.items()
-        if each.label and not each.variable
-    }
-    if missing := _named(module) - descriptions.keys() - settings.keys():
+    settings = {setting.label for setting in SETTINGS.values()}
+    if missing := _named(module) - descriptions.keys() - settings:
         raise ValueError(f"{module.__name__}: the docstring lacks {', '.join(sorted(missing))}")
     return markdown.page(
         "Labels",
-        "What a service's labels say of a function. `funker deploy` writes them for its options. "
-        "In a stack file they are labels of the service, below `deploy`:",
+        "Labels configure the functions of [stack files](../guides/stacks.md), and adopted "
+        "services. They are labels of the service, below `deploy`:",
         markdown.code(_EXAMPLE, "yaml"),
         "A change of labels restarts nothing. `funker ls` and `funker inspect` name a label that "
         "can't be read.",
         "## Settings",
-        'A label takes what its option takes, and `"true"` where that takes nothing. Several '
-        "patterns have commas between them.",
-        markdown.table(
-            ("Label", "Option", "Meaning", "Default"),
-            (
-                (f"`{label}`", f"`{option.typed}`", option.meaning, option.default)
-                for label, option in settings.items()
-            ),
-        ),
-        markdown.prose(text.split("\n\n")[-1]),
-        "## Marks",
+        "The [options for functions](command-line.md#options-for-functions) list the label of each "
+        'setting. A label takes what its option takes, and `"true"` where that takes nothing. '
+        "Several patterns have commas between them. A function may also have these labels:",
         markdown.table(
             ("Label", "Meaning"),
             (
-                (f"`{label}`", markdown.prose(markdown.sentence(meaning)))
-                for label, meaning in sorted(descriptions.items())
+                (f"`{label}`", markdown.prose(markdown.sentence(descriptions[label])))
+                for label in sources.USER_LABELS
             ),
         ),
+        "`funker.shared-volumes`, `funker.disposable` and `funker.backup`, which the next section "
+        "describes, also apply to functions.",
+        markdown.prose(text.split("\n\n")[-1]),
         "## Adopted services",
         "A service with `funker.enable` is [adopted](../guides/adopt.md), and has only these "
         "labels, and those of the settings that "

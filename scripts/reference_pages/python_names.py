@@ -5,9 +5,11 @@ from __future__ import annotations
 import ast
 import inspect
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from types import ModuleType
-from typing import Any, NamedTuple
+from typing import Any
+
+from annotationlib import Format
 
 import funker
 from funker import testing
@@ -17,57 +19,38 @@ from reference_pages import markdown, sources
 _WIDTH = 88
 
 
-class Name(NamedTuple):
-    name: str
-    value: Any
-    anchor: str
-
-    @property
-    def summary(self) -> str:
-        return markdown.prose(" ".join(_text(self.value).split("\n\n")[0].split()).rstrip(":"))
-
-
 def page() -> str:
-    errors = {name for name in funker.__all__ if _is_error(getattr(funker, name))}
-    names = list(_names(funker, [name for name in funker.__all__ if name not in errors]))
-    inside = [each for each in names if _home(each.value).startswith("funker_runtime")]
-    outside = [each for each in names if each not in inside]
+    names = [name for name in funker.__all__ if not _is_error(getattr(funker, name))]
+    names.sort(key=lambda name: (name.lower(), name[0].isupper()))
+    inside = [name for name in names if _home(getattr(funker, name)).startswith("funker_runtime")]
     return markdown.page(
         "Python",
-        "`import funker` costs nothing: each name is loaded when it is first used.",
-        markdown.table(
-            ("Name", "What it is"),
-            ((f"[`{each.name}`]({each.anchor})", each.summary) for each in [*outside, *inside]),
-        ),
+        "The API for [calling functions](#calling-functions), for the code [in a "
+        "function](#in-a-function), and for [tests](#tests). `import funker` costs nothing: each "
+        "name is loaded when it is first used. Your editor shows the types of the parameters.",
         "## Calling functions",
-        *(part for each in outside for part in _described(each.name, each.value)),
+        *_sections(funker, [name for name in names if name not in inside]),
         "## In a function",
-        *(part for each in inside for part in _described(each.name, each.value)),
+        *_sections(funker, inside),
         "## Errors",
         *_errors(),
         "## Tests",
         _documented(testing),
-        *(
-            part
-            for name in sources.TESTING
-            for part in _described(f"funker.testing.{name}", getattr(testing, name))
-        ),
+        *_sections(testing, sources.TESTING),
     )
 
 
-def _names(module: ModuleType, names: list[str]) -> Iterator[Name]:
-    """Sort by name, `function` before `Function`, so that the anchors fit."""
-    taken: dict[str, int] = {}
-    for name in sorted(names, key=lambda name: (name.lower(), name[0].isupper())):
-        full = f"{module.__name__}.{name}"
-        anchor = markdown.anchor(full)
-        count = taken[anchor] = taken.get(anchor, -1) + 1
-        yield Name(full, getattr(module, name), f"{anchor}-{count}" if count else anchor)
+def _sections(module: ModuleType, names: Sequence[str]) -> Iterator[str]:
+    for name in names:
+        full_name = f"{module.__name__}.{name}"
+        # Anchors ignore case, and renderers number equal ones in different ways.
+        has_namesake = name[0].isupper() and name.lower() in names
+        yield f"### {full_name} (class)" if has_namesake else f"### {full_name}"
+        yield from _described(full_name, getattr(module, name))
 
 
 def _described(name: str, value: Any) -> Iterator[str]:
-    """Return a section: signature, docstring, and members."""
-    yield f"### {name}"
+    """Yield the signature, the docstring, and the members."""
     if isinstance(value, ModuleType):
         yield _documented(value)
         for inner, each in vars(value).items():
@@ -141,19 +124,20 @@ def _attributes(kind: type) -> str:
 
 
 def _signature(name: str, value: Any) -> str:
-    """Return the signature as code, on several lines if it is long."""
-    text = re.sub(r"ForwardRef\(('[^']*')\)", r"\1", str(inspect.signature(value)))
-    text = re.sub(r"(: |-> )'([^']*)'", r"\1\2", text).replace("''", '""')
-    text = re.sub(r"\(self(, )?", "(", re.sub(r" = <[^>]*>", " = ...", text), count=1)
-    word = "async def " if inspect.iscoroutinefunction(value) else ""
-    word = "class " if inspect.isclass(value) else word
-    if inspect.isclass(value):
-        text = text.removesuffix(" -> None")
-    if len(word + name + text) <= _WIDTH:
-        return word + name + text
-    inner, _, after = text[1:].rpartition(")")
-    parameters = re.split(r", (?![^\[(]*[\])])", inner)
-    return "\n".join([f"{word}{name}(", *(f"    {each}," for each in parameters), f"){after}"])
+    """Return the signature as code, with the type of the result, but not of the parameters."""
+    signature = inspect.signature(value, annotation_format=Format.STRING)
+    parameters = [
+        parameter.replace(annotation=parameter.empty)
+        for parameter in signature.parameters.values()
+        if parameter.name not in {"self", *sources.INTERNAL_PARAMETERS}
+    ]
+    signature = signature.replace(parameters=parameters)
+    if inspect.isclass(value) or signature.return_annotation in ("None", "Any"):
+        signature = signature.replace(return_annotation=signature.empty)
+    keyword = "async def " if inspect.iscoroutinefunction(value) else ""
+    start = f"class {name}" if inspect.isclass(value) else keyword + name
+    text = signature.format(max_width=_WIDTH - len(start), quote_annotation_strings=False)
+    return start + re.sub(r"=<[^>]*>", "=...", text).replace("'", '"')
 
 
 def _documented(value: Any) -> str:

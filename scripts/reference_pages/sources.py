@@ -17,6 +17,7 @@ __all__ = ["adoption_labels", "call_errors", "command_tree", "exit_codes", "labe
 
 #: By reader, the modules whose docstrings have variables as `NAME  meaning (default)`.
 VARIABLES: dict[str, tuple[str, ...]] = {
+    "Command line": ("funker.backends.local.paths",),
     "Programs that call functions": ("funker.client.caller_settings",),
     "Replicas": ("funker_runtime.settings",),
     "Programs that are run for a call": ("funker_runtime.handlers.program_handler",),
@@ -32,16 +33,29 @@ VARIABLES: dict[str, tuple[str, ...]] = {
         "funker.reconciler.router_link",
         "funker.reconciler.adopted.prometheus",
     ),
-    "Local controller": ("funker.backends.local.paths",),
     "All processes of the controller": ("funker.util.process_log",),
 }
+
+#: The variables of replicas that only Funker sets. Their module describes them.
+SET_BY_FUNKER = {
+    *("FUNKER_SECRET_FILES", "FUNKER_EXEC", "FUNKER_MASK_OUTPUT", "FUNKER_LOOPBACK_ONLY"),
+    *("FUNKER_RUN_ONCE", "FUNKER_URL_CHECK", "FUNKER_JAVASCRIPT", "FUNKER_FUNCTION_IMAGE"),
+    *("FUNKER_HASH_SEED", "FUNKER_REPLICA", "FUNKER_OWN_NAMES"),
+}
+#: The labels that users set on a function, beside those of its settings.
+USER_LABELS = (labels.FUNCTION_LABEL, labels.PORT_LABEL, labels.PINNED_LABEL)
 
 #: Global options.
 ANYWHERE = tuple(command_tree.GLOBAL_OPTIONS)
 #: Option groups, in the order of `--help`.
 GROUPS = formatting.GROUPS
 #: Options of many commands.
-COMMON = ("--output", "--json", "--router")
+COMMON = (
+    *("--output", "--json", "--router", "--file", "--environment", "--yes", "--data"),
+    *("--content-type", "--update", "--message", "--show-secrets"),
+)
+#: The commands that take the options for functions.
+SETTING_COMMANDS = {"funker dev", "funker deploy", "funker run", "funker build", "funker update"}
 #: By command, other options that the local backend refuses or ignores; and such commands.
 SWARM_OPTIONS = {
     "funker build": {"tag"},
@@ -57,5 +71,10 @@ SWARM_COMMANDS = {"funker push"}
 #: The public names of `funker.testing`.
 TESTING = ("functions", "job")
 #: Classes without public constructors, and public methods for internal use.
-NO_CONSTRUCTOR = {"Request"}
-INTERNAL = {"Function.request", "Function.upload", "Response.encoded", "Response.received"}
+NO_CONSTRUCTOR = {"ChildJob", "Request"}
+INTERNAL = {
+    *("File.reference", "Function.request", "Function.upload", "Response.encoded"),
+    "Response.received",
+}
+#: Parameters for internal use.
+INTERNAL_PARAMETERS = {"ask"}

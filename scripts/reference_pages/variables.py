@@ -1,16 +1,22 @@
-"""Generates the reference page for environment variables, grouped by what reads them."""
+"""Generates the reference page for the environment variables that users set or read.
+
+A variable that only stands for an option is on the page of the command line instead.
+"""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from importlib import import_module
+from itertools import chain
 
 from funker import packaged
+from funker.backends.controller_settings import CONTROLLER_SETTINGS
 from funker.spec import SpecError
 from funker.spec.parse.values import parse_duration
+from funker.spec.settings_table import SETTINGS
 from reference_pages import command_line, markdown, sources
-from reference_pages.defaults import defaults, read_by
+from reference_pages.defaults import defaults
 from reference_pages.rows import Row, rows
 
 _PREFIXES = ("FUNKER_", "OTEL_")
@@ -24,75 +30,102 @@ _COMPOSE_FILES = (
     "compose.registry.yaml",
 )
 _in_compose = re.compile(r"\$\{(\w+)(?::-([^}]*))?\}")
-_passed = re.compile(r"^ +(\w+): \$\{\1:-\}$", re.MULTILINE)
 
 #: Name, meaning, default.
 Line = tuple[str, str, str]
 
-#: Variables that the modules in `sources.VARIABLES` don't describe.
-_OTHERS: list[Line] = [
-    ("FUNKER_ANCHOR_PLACEMENT", "For `funker up`: a constraint for anchors.", "`FUNKER_PLACEMENT`"),
-    ("FUNKER_BACKUP_LOGIN", "For `funker up`, `restore` and `backup`: a bucket's `ID:SECRET`.", ""),
-    ("FUNKER_BACKUP_PLACEMENT", "For `funker up`: a constraint for the node of backups.", ""),
-    ("FUNKER_BUILDER", "What builds images: `buildkit` or `classic`.", "`buildkit` with buildx"),
-    ("FUNKER_IMAGES_KEEP", "For `funker up`: how long nodes keep an unused image.", "`7d`"),
-    ("FUNKER_MCP_URL", "For `funker mcp --stdio`: the URL of the gateway's `/mcp`.", ""),
-    ("FUNKER_PREVIEW", "In `funker.yaml`: the preview's name, such as `42`.", ""),
-    ("FUNKER_STREAM", "For programs: `1` streams the output to HTTP clients.", ""),
-    ("TRACEPARENT", "In a call's process: the W3C trace context of the call.", ""),
+#: By heading, the variables that the modules in `sources.VARIABLES` don't describe.
+_OTHERS: dict[str, list[Line]] = {
+    "Command line": [
+        ("FUNKER_BACKUP_LOGIN", "For `up`, `restore` and `backup`: a bucket's `ID:SECRET`.", ""),
+        (
+            "FUNKER_BUILDER",
+            "What builds images: `buildkit` or `classic`.",
+            "`buildkit` with buildx",
+        ),
+        ("FUNKER_MCP_URL", "For `funker mcp --stdio`: the URL of the gateway's `/mcp`.", ""),
+        ("FUNKER_PREVIEW", "In `funker.yaml`: the preview's name, such as `42`.", ""),
+    ],
+    "Programs that are run for a call": [
+        ("FUNKER_STREAM=1", "Stream the output to HTTP clients.", ""),
+        ("TRACEPARENT", "The W3C trace context of the call, as in every call's process.", ""),
+    ],
+}
+#: The controller's settings that no module describes, or that several do.
+_OF_CONTROLLER: list[Line] = [
+    ("FUNKER_ANCHOR_PLACEMENT", "A placement constraint for anchors.", "`FUNKER_PLACEMENT`"),
+    ("FUNKER_BACKUP_PLACEMENT", "A placement constraint for the node of backups.", ""),
+    ("FUNKER_IMAGES_KEEP", "How long nodes keep an unused image.", "`7d`"),
+    (
+        "FUNKER_MAX_BODY",
+        "The maximum size of a body, in bytes, except for streams and web apps.",
+        "16 MiB for HTTP and jobs, and 256 MiB in the router",
+    ),
 ]
 
 
 def page() -> str:
     """Return the page. Raises `ValueError` if a docstring states a wrong default."""
-    documented = {who: list(_of_modules(modules)) for who, modules in sources.VARIABLES.items()}
-    options = _of_options()
-    known = {name: meaning for name, _, meaning in options}
-    known |= {
-        name: meaning
-        for some in reversed(documented.values())
-        for name, meaning, _ in reversed(some)
+    documented = {
+        heading: [*_of_modules(modules), *_OTHERS.get(heading, ())]
+        for heading, modules in sources.VARIABLES.items()
     }
-    parts = [
-        "Grouped by the program that reads them. An empty variable counts as not set.",
+    omitted = sources.SET_BY_FUNKER | {setting.variable for setting in SETTINGS.values()}
+    compose = list(_of_compose())
+    controller = list(_of_controller([*compose, *chain(*documented.values()), *_OF_CONTROLLER]))
+    listed = {name for name, _, _ in controller}
+    return markdown.page(
+        "Environment variables",
+        "The variables are grouped by the program that reads them. An empty variable counts as "
+        "not set.",
         "## Command line",
-        "Each sets an option of [the command line](command-line.md). Options win over variables.",
-        markdown.table(
-            ("Variable", "Option", "Meaning"), ((f"`{n}`", o, m) for n, o, m in options)
-        ),
-    ]
-    for who, modules in sources.VARIABLES.items():
-        if some := documented[who] or list(_undocumented(modules, known)):
-            parts += [f"## {who}", _table(some)]
-    parts += [
-        "## compose.yaml",
-        "`docker stack deploy` and `funker up` put these into the controller's stack.",
-        _table(list(_of_compose(known))),
-        f"The stack passes these on to its processes: {', '.join(f'`{n}`' for n in _passed_on())}.",
-        "## Other variables",
-        _table(_OTHERS),
-    ]
-    return markdown.page("Environment variables", *parts)
+        "Many options have a variable, which [the command line](command-line.md) names beside "
+        "them. Options win over variables. These variables have no option:",
+        _table(documented["Command line"]),
+        "## Controller",
+        "Set these variables for `funker up`, which saves them like its options. An empty one "
+        "restores the default. `docker stack deploy` also reads them, for `compose.yaml`.",
+        _table(controller),
+        "### compose.yaml",
+        "Without `funker up`, the Compose files also read these variables:",
+        _table([line for line in compose if line[0] not in listed]),
+        "## Programs that call functions",
+        _table(_without(documented["Programs that call functions"], sources.SET_BY_FUNKER)),
+        "## Replicas",
+        "`funker deploy` sets a variable for some [options](command-line.md#options-for-functions)"
+        ", and a stack file sets it instead. Such a variable takes what its option takes, and "
+        "`True` or `False` for a switch. Sizes are plain numbers of bytes. `FUNKER_ULIMITS` has "
+        "commas between its items, and `FUNKER_WRITABLE` has colons. "
+        "These variables have no option of their own:",
+        _table(_without(documented["Replicas"], omitted)),
+        "## Programs that are run for a call",
+        _table(documented["Programs that are run for a call"]),
+    )
+
+
+def _without(some: list[Line], names: Collection[str]) -> list[Line]:
+    return [line for line in some if line[0] not in names]
 
 
 def _table(some: list[Line]) -> str:
     return markdown.table(
-        ("Variable", "Meaning", "Default"),
-        ((f"`{name}`", meaning, default) for name, meaning, default in some),
+        ("Variable", "Meaning"),
+        (
+            (f"`{name}`", f"{meaning} Default: {default}." if default else meaning)
+            for name, meaning, default in some
+        ),
     )
 
 
-def _of_options() -> list[Line]:
-    """Return the variables for options, with the options and their meaning."""
-    found: dict[str, tuple[dict[str, None], str]] = {}
-    for command in command_line.read():
-        for option in [*command.options, *command.of_functions]:
-            if option.variable:
-                options, _ = found.setdefault(option.variable, ({}, option.meaning))
-                options[f"`{option.flag}`"] = None
-    return [
-        (name, ", ".join(options), meaning) for name, (options, meaning) in sorted(found.items())
-    ]
+def _of_controller(described: list[Line]) -> Iterator[Line]:
+    """Yield the settings of `funker up` that no option shows. The last description counts."""
+    by_name = {name: (meaning, default) for name, meaning, default in described}
+    of_options = {option.variable for command in command_line.read() for option in command.options}
+    for name, setting in CONTROLLER_SETTINGS.items():
+        if setting.read_by == "nobody" or name in of_options:
+            continue
+        meaning, default = (f"As `{setting.flag}`.", "") if setting.option else by_name[name]
+        yield name, meaning, default
 
 
 def _of_modules(modules: tuple[str, ...]) -> Iterator[Line]:
@@ -125,19 +158,8 @@ def lines(row: Row, known: dict[str, str], module_name: str) -> Iterator[Line]:
         yield name, markdown.prose(markdown.sentence(meaning)), shown
 
 
-def _undocumented(modules: tuple[str, ...], known: dict[str, str]) -> Iterator[Line]:
-    """Yield the variables in the modules' code, with descriptions from elsewhere."""
-    found: dict[str, str] = {}
-    for name in modules:
-        module = import_module(name)
-        found = dict.fromkeys(read_by(module, _PREFIXES), "") | defaults(module) | found
-    for name, default in found.items():
-        if name in known:
-            yield name, known[name], _shown(default)
-
-
-def _of_compose(known: dict[str, str]) -> Iterator[Line]:
-    """Yield the variables that only the stack's files use."""
+def _of_compose() -> Iterator[Line]:
+    """Yield the variables that the comments of the stack's files describe."""
     texts = [packaged.text(file) for file in _COMPOSE_FILES]
     comments = "\n".join(re.findall(r"^#(.*)", "\n".join(texts), re.MULTILINE))
     descriptions = {name: row.meaning for row in rows(comments, _PREFIXES) for name in row.names}
@@ -146,16 +168,8 @@ def _of_compose(known: dict[str, str]) -> Iterator[Line]:
         if not line.lstrip().startswith("#"):
             for name, default in _in_compose.findall(line):
                 found.setdefault(name, default)
-    for name in sorted(found.keys() - set(_passed_on())):
-        meaning = markdown.prose(markdown.sentence(descriptions.get(name, "")))
-        yield name, meaning or known.get(name, ""), _shown(found[name])
-
-
-def _passed_on() -> list[str]:
-    """Return the variables that the stack passes on unchanged."""
-    return sorted(
-        {name for file in _COMPOSE_FILES for name in _passed.findall(packaged.text(file))}
-    )
+    for name in sorted(found.keys() & descriptions.keys()):
+        yield name, markdown.prose(markdown.sentence(descriptions[name])), _shown(found[name])
 
 
 def _same(stated: str, default: str) -> bool:

@@ -53,7 +53,8 @@ def test_the_protocol_page_has_each_field_of_each_message() -> None:
 
 
 def test_the_page_on_the_controllers_functions_has_each_request() -> None:
-    text = (ROOT / "docs/reference/controller-functions.md").read_text(encoding="utf-8")
+    pages = ("docs/reference/controller-functions.md", "internals/builtin-functions.md")
+    text = "".join((ROOT / page).read_text(encoding="utf-8") for page in pages)
     rows = re.findall(r"^\| (`[^|]+`) \|", text, re.MULTILINE)
     documented = {word for row in rows for word in re.findall(r"`(\w+)`", row)} - {"do"}
     modules = (fleet_function, dashboard_function, jobs_function)

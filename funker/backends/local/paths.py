@@ -1,7 +1,7 @@
 """Paths of the local controller. Fast to import, because every command checks for a controller.
 
-FUNKER_STATE_DIR  the directory for functions, keys and jobs (`$XDG_STATE_HOME/funker`, else
-                  `~/.local/state/funker`)
+FUNKER_STATE_DIR  the local backend's directory for functions, keys and jobs
+                  (`$XDG_STATE_HOME/funker`, else `~/.local/state/funker`)
 """
 
 from __future__ import annotations

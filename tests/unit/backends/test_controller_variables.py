@@ -18,7 +18,7 @@ from funker.backends.controller_settings import CONTROLLER_SETTINGS
 from tests.unit.backends.controllers import CONTROLLERS, controller_of
 
 PREFIXES = ("FUNKER_", "OTEL_")
-#: The controller's processes, and their headings in docs/reference/variables.md.
+#: The controller's processes, and their names in `sources.VARIABLES`.
 PROCESSES = {
     "router": "Router",
     "gateway": "Gateway",
@@ -47,7 +47,7 @@ VALUES = {
 
 
 def documented(heading: str) -> set[str]:
-    """Return the variables below a heading of docs/reference/variables.md."""
+    """Return the variables in the docstrings of an entry of `sources.VARIABLES`."""
     docstrings = [import_module(name).__doc__ for name in sources.VARIABLES[heading]]
     return {name for text in docstrings for row in rows(text, PREFIXES) for name in row.names}
 
