@@ -6,8 +6,9 @@ A code block is one of these:
   `<!-- form.html -->`, `<?php // shop/handler.php`. The reader writes the file to this path.
 - `console`: the reader types each `$ command`. The lines below a command are the expected output.
   `...` matches any text. IDs, times, sizes of memory, widths of columns and lengths of bars may
-  differ. If the output has a line `error: ...`, the command has to fail. With `^C` at the end, the
-  reader interrupts the command after this output.
+  differ. Ten or more replicas, as in `11/11`, depend on the machine, and match any count above one.
+  If the output has a line `error: ...`, the command has to fail. With `^C` at the end, the reader
+  interrupts the command after this output.
 - `console` below the line `<!-- running -->`: a terminal whose command keeps running during the
   following steps. The first such block has the `$ command`. Each block has output that the reader
   waits for, and the last one ends with `^C`.
@@ -20,7 +21,7 @@ A block that can't run in the tests has the reason above it: `<!-- needs=WORD --
 the words. A section that starts with `> Needs a swarm` runs on a swarm, in a directory with the
 files of all earlier sections. All other sections run on this machine.
 
-A page that links to the quickstart's function (`QUICKSTART_LINK`) starts with that function's file.
+A page that links to the tutorial's function (`FIRST_FUNCTION_LINK`) starts with that file.
 """
 
 from __future__ import annotations
@@ -31,7 +32,6 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-QUICKSTART = ROOT / "docs/quickstart.md"
 TUTORIAL = ROOT / "docs/tutorial.md"
 #: The pages whose links are checked.
 DOCUMENTS = [
@@ -52,7 +52,6 @@ def _has_examples(page: Path) -> bool:
 #: Guides with `funker down` come last, so that the tests start fewer controllers.
 PAGES = [
     TUTORIAL,
-    QUICKSTART,
     ROOT / "README.md",
     *(page for page in sorted((ROOT / "docs/reference").glob("*.md")) if _has_examples(page)),
     *sorted(
@@ -61,7 +60,7 @@ PAGES = [
     ),
 ]
 
-QUICKSTART_LINK = "quickstart.md#write-a-function"
+FIRST_FUNCTION_LINK = "tutorial.md#write-a-function"
 
 #: For each word after `needs=`, the reason why the tests don't run the block.
 NEEDS = {
@@ -84,7 +83,9 @@ _ID = re.compile(r"\b(?:[0-9a-f]{32}|[\w-]+\.\d+\.[0-9a-f]{12}|[0-9a-f]{12})\b")
 _MEASURE = r"\b(?:\d+(?:\.\d+)?(?:ms|s|m|h|d|MiB))+\b"
 #: When a call waited and ran, in `funker calls --tree`.
 _BAR = "[·━]+"
-_VARIABLE = re.compile(rf"(\.\.\.| {{2,}}|{_BAR}|{_ID.pattern}|{_MEASURE})")
+#: The replicas of a function under load, in `funker ls`.
+_MANY_REPLICAS = r"(?<=  )\d\d/\d\d(?=  )"
+_VARIABLE = re.compile(rf"(\.\.\.| {{2,}}|{_BAR}|{_MANY_REPLICAS}|{_ID.pattern}|{_MEASURE})")
 
 
 @dataclass(frozen=True)
@@ -156,8 +157,8 @@ def name_of(page: Path) -> str:
 def sections(text: str) -> list[Section]:
     """Split a page into parts for this machine and parts for a swarm, in order."""
     result = [Section("", swarm=False)]
-    if QUICKSTART_LINK in text:
-        result[0].steps.append(_quickstart_function())
+    if FIRST_FUNCTION_LINK in text:
+        result[0].steps.append(_first_function())
     depth = 0  # level of the heading above `> Needs a swarm`
     for start, end, level, title in _headings(text):
         if depth and level <= depth:
@@ -171,9 +172,9 @@ def sections(text: str) -> list[Section]:
     return [section for section in result if section.steps]
 
 
-def _quickstart_function() -> Write:
-    """Return the first file of the quickstart."""
-    steps = sections(QUICKSTART.read_text("utf-8"))[0].steps
+def _first_function() -> Write:
+    """Return the first file of the tutorial."""
+    steps = sections(TUTORIAL.read_text("utf-8"))[0].steps
     return next(step for step in steps if isinstance(step, Write))
 
 
@@ -258,6 +259,8 @@ def _pattern_for(part: str) -> str:
         return " {2,}"
     if re.fullmatch(_BAR, part):
         return _BAR
+    if "/" in part:
+        return r"\d+/(?![01]\b)\d+"
     if _ID.fullmatch(part):
         function, dot, _ = part.partition(".")
         return rf"{function}\.\d+\.[0-9a-f]+" if dot else f"[0-9a-f]{{{len(part)}}}"

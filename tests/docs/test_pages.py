@@ -14,7 +14,6 @@ from funker.admin import jobs_admin_api
 from tests.docs.pages import (
     NEEDS,
     PAGES,
-    QUICKSTART,
     ROOT,
     TUTORIAL,
     Type,
@@ -28,7 +27,7 @@ from tests.ports import free_port
 from tests.waiting import WAIT_TIMEOUT_S
 
 SOURCE_DIRS = (ROOT / "funker", ROOT / "runtime" / "python")
-FIRST_PAGES = (ROOT / "README.md", QUICKSTART, TUTORIAL)
+FIRST_PAGES = (ROOT / "README.md", TUTORIAL)
 STREAMS = ROOT / "docs" / "reference" / "streams.md"
 TROUBLESHOOTING = ROOT / "docs" / "guides" / "troubleshooting.md"
 

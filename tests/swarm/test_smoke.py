@@ -1,4 +1,4 @@
-"""The README on one controller: a web app, a function and a job, from `up` to `down`.
+"""The main uses on one controller: a web app, a function and a job, from `up` to `down`.
 
 Plain `scripts/test` runs this file, so it starts few containers and no build uses apt.
 """
