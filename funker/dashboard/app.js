@@ -21,6 +21,7 @@ const NodesPage = lazy(() => import("./views/nodes.js").then((module) => module.
 
 const TITLES = { jobs: "Jobs", nodes: "Nodes", call: "Call", job: "Job" };
 const START_OVERDUE_MS = 5000;
+const START_RETRY_MS = 2000;
 const START_OVERDUE = { message: "The job service isn’t responding.", hint: "This page appears once it does. `funker ls` shows the controller’s state." };
 
 function App({ me: initialMe, signInError: initialError }) {
@@ -106,6 +107,18 @@ function TopBar({ me, page, signOut, openPalette }) {
     </header>`;
 }
 
+// Returns the key's user. An outage says nothing about the key, so this waits for its end.
+async function waitForUser() {
+  while (true) {
+    try {
+      return await callBuiltin("page", { do: "me" });
+    } catch (error) {
+      if (error.status && error.status <= 500) throw error;
+      await new Promise((resolve) => setTimeout(resolve, START_RETRY_MS));
+    }
+  }
+}
+
 // Signs in and renders the app. `funker open` passes a single-use code in the URL, which is removed from the history.
 async function start() {
   const { page, name } = currentRoute();
@@ -121,7 +134,7 @@ async function start() {
   const hasKey = !error && (await findKey());
   if (hasKey && !currentRoute().page) preload(...FUNCTION_LIST_QUERY);
   const overdue = setTimeout(render, START_OVERDUE_MS, html`<main><${Placeholder} title="Funker" error=${START_OVERDUE} /></main>`, document.body);
-  const me = hasKey ? await callBuiltin("page", { do: "me" }).catch((signInError) => void (error = signInError.message)) : null;
+  const me = hasKey ? await waitForUser().catch((signInError) => void (error = signInError.message)) : null;
   clearTimeout(overdue);
   render(html`<${App} me=${me} signInError=${error} />`, document.body);
 }

@@ -47,6 +47,8 @@ const mark = (usage) => (usage.is_partial ? "+" : "");
 export const usedCores = (usage) => (usage?.cores == null ? "–" : usage.cores.toFixed(2) + mark(usage));
 export const usedMemory = (usage) => (usage?.memory ? bytes(usage.memory) + mark(usage) : "–");
 
+export const sum = (values) => values.reduce((total, value) => total + value, 0);
+
 export const count = (n, singular, plural = `${singular}s`) => `${n.toLocaleString()} ${n === 1 ? singular : plural}`;
 
 export const list = (names) => (names.length < 3 ? names.join(" and ") : `${names.slice(0, 2).join(", ")} and ${names.length - 2} more`);

@@ -38,7 +38,7 @@ class Rollup(NamedTuple):
     took: Mapping[int, int]
     #: Milliseconds spent in each callee, and under `COLD_START_KEY` the cold starts in `queue_ms`.
     others: Mapping[str, int]
-    #: HTTP responses by status class, such as `5xx`.
+    #: HTTP responses by status class, such as `5xx`. They include refusals, which aren't `calls`.
     statuses: Mapping[str, int] = {}
     #: The `PathCounts` of the top endpoints (see `path_stats`).
     paths: Mapping[str, Sequence[int]] = {}

@@ -4,7 +4,7 @@ import { isApp } from "./address.js";
 import { clock, localMessage } from "../clock.js";
 import { Confirm } from "./confirm.js";
 import { Copy } from "./copy.js";
-import { ago, count, duration, list, percent } from "../format.js";
+import { ago, count, duration, list, percent, sum } from "../format.js";
 import { html, withInlineCode } from "../html.js";
 import { setParams } from "../router.js";
 import { Rollback } from "./versions.js";
@@ -40,12 +40,12 @@ function FailingPath({ fn }) {
   return html`<p><button class="plain link" onClick=${select}><code>${path}</code></button> fails most often.</p>`;
 }
 
-// Counts the errors in the graphs, so that the two always agree.
-function errorCount({ minutes: { first, step_s, errors } }) {
-  const total = errors.reduce((sum, number) => sum + number, 0);
+// Counts the current version's errors in the graphs, so that the two always agree.
+function errorCount({ minutes: { first, step_s, errors, version_errors } }) {
+  const total = sum(version_errors);
   if (!total) return "The graphs show these errors within a minute.";
-  const [from, to] = [errors.findIndex(Boolean), errors.findLastIndex(Boolean) + 1].map((point) => clock(first + point * step_s, { isBrief: true }));
-  return `${count(total, "call")} failed between ${from} and ${to}.`;
+  const [from, to] = [version_errors.findIndex(Boolean), version_errors.findLastIndex(Boolean) + 1].map((point) => clock(first + point * step_s, { isBrief: true }));
+  return `${count(total, "call")}${total < sum(errors) ? " of the current version" : ""} failed between ${from} and ${to}.`;
 }
 
 // Scaling a function with a fixed replica count requires the permission to deploy.
@@ -67,7 +67,7 @@ function reasons(fn, { kind, cause, since, median_ms, was_ms }) {
   const note = version?.message || version?.subject;
   const deploy = version && `Version ${since} was deployed ${ago(version.at)}${note ? `: “${note}”` : ""}.`;
   if (kind === "slow") {
-    const totalMs = Object.values(fn.spent).reduce((sum, ms) => sum + ms, 0);
+    const totalMs = sum(Object.values(fn.spent));
     const fraction = (fn.spent[cause || "+queue"] ?? 0) / totalMs;
     return [
       median_ms != null && `The p50 latency is about ${duration(median_ms)}${was_ms == null ? "" : `, up from ${duration(was_ms)}`}.`,

@@ -3,7 +3,7 @@ import { useState } from "preact/hooks";
 import { Chart } from "./chart.js";
 import { ToggleGroup } from "./toggle-group.js";
 import { clock } from "../clock.js";
-import { approximate, duration, percent, rate } from "../format.js";
+import { approximate, duration, percent, rate, sum } from "../format.js";
 import { html } from "../html.js";
 import { setParams } from "../router.js";
 
@@ -13,8 +13,6 @@ export const MINUTES = new Map([["15m", 15], ["1h", 60], ["6h", 360], ["1d", 144
 const STATUS_COLORS = [["1xx", "line"], ["2xx", "fill"], ["3xx", "fill-strong"], ["4xx", "slow-fill"], ["5xx", "bad-fill"]];
 const START = "+start";
 const QUEUE = "+queue";
-
-const sum = (values) => values.reduce((total, value) => total + value, 0);
 
 export function Graphs({ fn, last, hasCalls }) {
   const [hovered, setHovered] = useState(null);
@@ -101,7 +99,7 @@ function Statuses({ statuses, last, index, when, shared }) {
 
 // Splits the time of recent calls into own work, cold starts, queueing, and calls of other functions.
 function TimeBreakdown({ fn }) {
-  const totalMs = Object.values(fn.spent).reduce((sum, ms) => sum + ms, 0);
+  const totalMs = sum(Object.values(fn.spent));
   const parts = Object.entries(fn.spent).filter(([, ms]) => ms / totalMs >= 0.01).sort((a, b) => b[1] - a[1]);
   if (parts.every(([name]) => name === "")) return null;
   const isCause = (name) => fn.troubles.some((condition) => condition.kind === "slow" && condition.cause === name);

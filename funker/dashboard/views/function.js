@@ -52,7 +52,7 @@ function WaitingJobs({ jobs }) {
 
 function Refusals({ refusals = {} }) {
   const counts = Object.entries(refusals).map(([code, number]) => `${number.toLocaleString()} ${code.replaceAll("_", " ")}`);
-  return counts.length > 0 && html`<p class="soft">Refused requests: ${counts.join(", ")}</p>`;
+  return counts.length > 0 && html`<p class="soft">Refused since the router started: ${counts.join(", ")}</p>`;
 }
 
 const links = (names) => names.map((name, n) => html`${n ? ", " : ""}<a href="#/function/${name}">${name}</a>`);
@@ -61,11 +61,14 @@ function replicasRow({ running, wanted, settings: { min, max, pinned } }) {
   return ["Replicas", pinned ? `${wanted}, pinned` : min === max ? `${running}, fixed at ${min}` : `${running}, autoscaling from ${min} to ${max}`];
 }
 
+const rateLimitRow = ({ http }) => http.rate_limit && ["Rate limit", `${http.rate_limit} for each client`];
+
 function adoptedRows(fn) {
   const { settings, adopted: { hosts = [], needs = [] } } = fn;
   return [
     settings && replicasRow(fn),
     hosts.length > 0 && ["Host names", hosts.join(", ")],
+    settings && rateLimitRow(settings),
     needs.length > 0 && ["Needs", links(needs)],
     settings?.metric && ["Query", html`<code>${settings.metric.query}</code>`],
     settings?.metric && ["Target", `${settings.metric.target} per replica`],
@@ -85,6 +88,7 @@ function functionRows(fn, me) {
       replicasRow(fn),
       ["HTTP access", accessText(fn)],
       ["URL", [undefined, ...(fn.http?.aliases ?? [])].map((host) => html`<p><${Url} fn=${fn} me=${me} host=${host} /></p>`)],
+      rateLimitRow(settings),
       schedule && ["Schedule", html`<code>${schedule}</code>`],
       subscribe.length > 0 && ["Events", subscribe.join(", ")],
       ["Timeout", duration(timeout_s * 1000)],

@@ -4,7 +4,7 @@ import { callBuiltin, useQuery } from "../api.js";
 import { ToggleGroup } from "../components/toggle-group.js";
 import { clock, date } from "../clock.js";
 import { Confirm } from "../components/confirm.js";
-import { ago, brief, count, seconds, until } from "../format.js";
+import { ago, brief, count, seconds, sum, until } from "../format.js";
 import { html } from "../html.js";
 import { Placeholder } from "../components/loading.js";
 import { setParams, intParam } from "../router.js";
@@ -40,13 +40,14 @@ export function JobsPage({ query, me }) {
   const { value: jobs, error: listError, reload: relist } = useQuery("jobs", listRequest, search ? SEARCH_POLL_INTERVAL_S : 2);
   if (!counts || !failures || !schedules || !jobs) return html`<${Placeholder} title="Jobs" error=${error ?? listError} />`;
   const reload = () => [recount, regroup, reschedule, relist].forEach((reloadQuery) => reloadQuery());
-  const failed = counts.dead + counts.lost, grouped = failures.reduce((sum, { ids }) => sum + ids.length, 0);
+  const failed = counts.dead + counts.lost, grouped = sum(failures.map(({ ids }) => ids.length));
+  const isPartial = grouped >= MAX_GROUPED_JOBS && grouped < failed;
   const busy = [counts.waiting && `${counts.waiting.toLocaleString()} waiting`, counts.running && `${counts.running.toLocaleString()} running`].filter(Boolean);
   return html`
     <h1>${failed ? `${count(failed, "job")} failed permanently` : me.may.fleet ? "No job has failed" : "None of your jobs has failed"}</h1>
     <p class="soft">${busy.join(", ") || "Nothing is waiting or running"}</p>
-    ${failures.length > 0 && html`<ul class="failures">${failures.map((group) => html`<${Failure} key=${group.function + group.error} group=${group} reload=${reload} />`)}</ul>`}
-    ${grouped >= MAX_GROUPED_JOBS && grouped < failed && html`<p class="soft">The groups have only the latest ${count(grouped, "job")}. <code>funker jobs ls --state dead</code> lists all.</p>`}
+    ${failures.length > 0 && html`<ul class="failures">${failures.map((group) => html`<${Failure} key=${group.function + group.error} group=${group} isPartial=${isPartial} reload=${reload} />`)}</ul>`}
+    ${isPartial && html`<p class="soft">The groups have only the latest ${count(grouped, "job")}, and omit ${count(failed - grouped, "earlier job")}. <code>funker jobs ls --state dead</code> lists all.</p>`}
     <section>
       <h2>Schedules</h2>
       ${schedules.length ? html`<ul class="lines schedules">${schedules.map((schedule) => html`<${Schedule} key=${schedule.function} schedule=${schedule} reload=${reload} />`)}</ul>`
@@ -84,17 +85,17 @@ const cancel = (id, reload) => async () => {
   return ended_at ? "It had already ended" : "It hasn’t stopped yet";
 };
 
-function Failure({ group, reload }) {
+function Failure({ group, isPartial, reload }) {
   const { ids, error } = group, number = ids.length;
   const similar = new URLSearchParams({ function: group.function, search: error.replace(/\S*\d\S*/g, "").slice(0, 200) });
   return html`
     <li class="problem bad">
       <div>
         <p class="message">${group.function}: ${error || "unknown error"}</p>
-        <p><a href=${number > 1 ? `#/jobs?${similar}` : `#/job/${ids[0]}`}>${count(number, "job")}</a>, the last ${ago(seconds(group.latest))}</p>
+        <p><a href=${number > 1 ? `#/jobs?${similar}` : `#/job/${ids[0]}`}>${isPartial && "At least "}${count(number, "job")}</a>, the last ${ago(seconds(group.latest))}</p>
       </div>
       <a class="button" href="#/function/${group.function}">View ${group.function}</a>
-      <${Confirm} text=${number > 1 ? `Retry all ${number}` : "Retry"} confirmText="Retry"
+      <${Confirm} text=${number > 1 ? `Retry ${isPartial ? "these" : "all"} ${number.toLocaleString()}` : "Retry"} confirmText="Retry"
         prompt="Run ${count(number, "job")} again?" action=${retry(ids, reload)} />
     </li>`;
 }

@@ -19,6 +19,7 @@ from funker.jobs.history.collector import CallHistory
 from funker.jobs.queue import anonymous_keys, callbacks, groups, joint_jobs, serialize
 from funker.jobs.queue.callback_allowlist import AllowedHosts
 from funker.jobs.queue.runner import Runner
+from funker.jobs.queue.scheduling import schedule_runs
 from funker.jobs.queue.store import FINAL, MOVED, Job, NewJob, Store
 from funker.jobs.queue.store_thread import StoreThread
 from funker.jobs.triggers.dispatcher import TriggeredJobs
@@ -136,6 +137,8 @@ class JobsContext:
             if id == job.id:
                 if refusal:
                     raise refusal  # rolls the transaction back
+                if job.is_manual_run:
+                    store.set_metadata(schedule_runs.manual_run_key(job.function), id)
                 return id, replaced, store.dispatched_before(job)
             existing = store.get(id)
             if existing and (existing.body, existing.group_size) != (job.body, job.group_size):

@@ -84,7 +84,8 @@ class Baselines:
         self._cache_key = cache_key
         by_function: dict[str, list[Rollup]] = defaultdict(list)
         for rollup in self._store.since(_minutes_ago(SPARKLINE_MINUTES, now)):
-            by_function[rollup.function].append(rollup)
+            if rollup.calls:  # a minute may have only refusals
+                by_function[rollup.function].append(rollup)
         previous_latencies = self.latencies
         self.rollups = by_function
         self.latencies = {}

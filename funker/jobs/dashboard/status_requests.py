@@ -125,7 +125,7 @@ class Function(DashboardRequest):
         details = {
             **snapshot.describe(name, can_see),
             "minutes": {
-                **_series(rollups, starts),
+                **_series(rollups, starts, version or 0),
                 "replicas": _replica_series(snapshot.functions[name], changes, starts),
             },
             # Paths come from all callers, and can contain their data.
@@ -172,8 +172,11 @@ def _is_visible(component: str, can_see: CanSee) -> bool:
     return component in (OWN_KEY, QUEUE_KEY, COLD_START_KEY) or can_see(component)
 
 
-def _series(rollups: Sequence[Rollup], starts: range) -> dict[str, Any]:
-    """Aggregate the rollups into one time series per metric. `starts` has each point's time."""
+def _series(rollups: Sequence[Rollup], starts: range, version: int) -> dict[str, Any]:
+    """Aggregate the rollups into one time series per metric.
+
+    `starts` has each point's time, and `version` is the function's current version.
+    """
     buckets: list[list[Rollup]] = [[] for _ in starts]
     for rollup in rollups:
         if starts.start <= rollup.at < starts.stop:
@@ -189,6 +192,10 @@ def _series(rollups: Sequence[Rollup], starts: range) -> dict[str, Any]:
         },
         "calls": [point.calls for point in counts],
         "errors": [point.errors for point in counts],
+        "version_errors": [
+            sum(rollup.errors for rollup in bucket if rollup.version == version)
+            for bucket in buckets
+        ],
         "median_ms": [quantile_ms(point.took, 0.5) for point in counts],
         "p95_ms": [quantile_ms(point.took, 0.95) for point in counts],
     }
@@ -244,7 +251,6 @@ def _settings(info: fleet_api.FunctionConfigInfo) -> dict[str, Any]:
         "timeout_s": (config.get("settings") or {}).get("timeout"),
         "isolation": config.get("isolation"),
         "public": info["public"],
-        "http": info.get("http") or {},
         "schedule": (config.get("triggers") or {}).get("schedule") or "",
         "subscribe": (config.get("triggers") or {}).get("subscribe") or [],
         "variables": sorted(info["env"]),
@@ -265,6 +271,7 @@ def _common_settings(info: fleet_api.FunctionConfigInfo) -> dict[str, Any]:
     scale = info["config"].get("scale") or {}
     return {
         "image": info["image"],
+        "http": info.get("http") or {},
         "min": scale.get("min", info["replicas"]),
         "max": scale.get("max", info["replicas"]),
         "pinned": bool(info["config"].get("pinned")),

@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 from funker.jobs.queue.scheduling import schedule_runs
 from funker.jobs.queue.serialize import format_time
-from funker.jobs.queue.store import NewJob, Store
+from funker.jobs.queue.store import Job, NewJob, Store
 from funker.protocol.key_permissions import CONTROL
 from funker.protocol.status import HealthReport
 from funker.spec import Triggers
@@ -138,13 +138,13 @@ def describe_schedules(
     for name, triggers in sorted(functions.items()):
         if triggers.schedule:
             _, last = _last_run(store, name)
-            job = store.duplicate_of(_scheduled_job(name, last))
+            job, last_at = _latest_job(store, name, last)
             blocker = _blocker(store, name, triggers, last, now)
             schedules.append(
                 {
                     "function": name,
                     "schedule": triggers.schedule,
-                    "last_at": None if job is None else format_time(last),
+                    "last_at": None if job is None else format_time(last_at),
                     "last_id": None if job is None else job.id,
                     "last_state": None if job is None else job.state,
                     "next_at": format_time(Schedule(triggers.schedule).after(now)),
@@ -153,6 +153,15 @@ def describe_schedules(
                 }
             )
     return schedules
+
+
+def _latest_job(store: Store, name: str, last: int) -> tuple[Job | None, float]:
+    """Return the later of the run at the time `last` and the last manual run, with its time."""
+    scheduled = store.duplicate_of(_scheduled_job(name, last))
+    manual = schedule_runs.last_manual(store, name)
+    if manual and (scheduled is None or manual.created_at > scheduled.created_at):
+        return manual, manual.created_at
+    return scheduled, last
 
 
 def _last_run(store: Store, name: str) -> tuple[str, int]:

@@ -20,6 +20,7 @@ from typing import Any
 from funker.client.transport.event_loop import LoopTransport
 from funker.jobs.db import images, preview_names
 from funker.jobs.queue.runner import Runner
+from funker.jobs.queue.scheduling.schedule_runs import manual_run_key
 from funker.jobs.queue.store import NewJob, Store
 from funker.jobs.queue.store_thread import StoreThread
 from funker.jobs.triggers import event_jobs
@@ -304,7 +305,7 @@ class TriggeredJobs:
             for name, triggers in changes.items()
             if self._functions.get(name, Triggers()).schedule
             and not (triggers and triggers.schedule)
-            for key in (metadata_key(name), skipped_key(name))
+            for key in (metadata_key(name), skipped_key(name), manual_run_key(name))
         ]
         # Forget the last run, so that a schedule that is added back has no missed runs.
         with contextlib.suppress(FunkerError):

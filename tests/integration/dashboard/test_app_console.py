@@ -127,5 +127,7 @@ def test_a_function_with_an_allow_list_shows_whom_it_refuses(shop, open_dashboar
     page = open_dashboard(shop, shop.admin, "function/office")
     expect(page.locator(".address .tag")).to_have_text("some addresses")
     expect(page.get_by_text("public, only from 192.0.2.7/32")).to_be_visible()
-    expect(page.get_by_text("Refused requests: 5 address not allowed")).to_be_visible()
+    expect(
+        page.get_by_text("Refused since the router started: 5 address not allowed")
+    ).to_be_visible()
     expect(page.get_by_text("office doesn't accept requests from 127.0.0.1")).to_be_visible()

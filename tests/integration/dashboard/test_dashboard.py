@@ -110,6 +110,8 @@ def test_failed_jobs_can_be_retried_and_a_schedule_run_now(
     page.get_by_role("button", name="Run now").click()
     page.get_by_role("button", name="Run now").click()
     expect(page.locator(".jobs").get_by_role("link", name="report")).to_have_count(1)
+    page.locator(".schedules").get_by_role("link", name="last run").click()
+    expect(page.get_by_role("heading", level=1)).to_have_text("A job of report: done")
 
 
 @pytest.mark.usefixtures("current_problems")

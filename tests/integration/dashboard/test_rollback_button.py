@@ -17,5 +17,6 @@ def test_without_remote_deploy_the_command_of_a_rollback_is_shown(open_dashboard
             shop.deploy("price", f"def handle(): return {price}")
         page = open_dashboard(shop, shop.token("ann", *ALL_RIGHTS), "function/price")
         expect(page.get_by_text("funker rollback price VERSION")).to_be_visible()
+        expect(page.get_by_text("funker up --remote-deploy")).to_be_visible()
         expect(page.get_by_role("button", name="Roll back")).to_have_count(0)
         page.goto("about:blank")  # or the page would report that the gateway has stopped

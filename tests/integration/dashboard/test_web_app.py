@@ -21,6 +21,12 @@ from tests.waiting import until
 MARKUP = "/<img/src=x/onerror=alert(1)>/pay"
 
 
+def status_of(shop, method, path, host="localhost"):
+    with contextlib.closing(http.client.HTTPConnection("127.0.0.1", shop.port)) as client:
+        client.request(method, path, headers={"Host": host})
+        return client.getresponse().status
+
+
 @pytest.fixture(scope="module")
 def shop():
     with TemporaryMachine() as machine:
@@ -35,12 +41,17 @@ def shop():
             ("GET", "/search", 200),
             *[("GET", "/", 200)] * 5,
         ]:
-            with contextlib.closing(http.client.HTTPConnection("127.0.0.1", shop.port)) as client:
-                client.request(method, path, headers={"Host": f"{storefront.NAME}.localhost"})
-                assert client.getresponse().status == status
+            assert status_of(shop, method, path, f"{storefront.NAME}.localhost") == status
         listing = ("calls", storefront.NAME, "--json", "-n", "99")
         until(lambda: len(machine.funker.ok(*listing).json) == 12, "a record of each request")
         shop.access_log = machine.state.agent_log.read_text()
+        shop.deploy("limited", "def handle(): return 1", "--public", "--rate-limit", "1/h")
+        statuses = [status_of(shop, "GET", "/function/limited") for _ in range(5)]
+        assert statuses == [200, 429, 429, 429, 429]
+        for version, calls in ((1, 3), (2, 5)):
+            shop.deploy("broken", f"def handle(): raise ValueError({version})", "--public")
+            assert {status_of(shop, "GET", "/function/broken") for _ in range(calls)} == {500}
+        until(lambda: "Refused 4" in machine.funker.ok("ls").stdout, "the report of the refusals")
         time.sleep(MINUTE_S - time.time() % MINUTE_S)  # the statistics have whole minutes
         yield shop
 
@@ -91,6 +102,20 @@ def test_the_banner_names_the_failing_path_and_counts_like_the_graph(shop, open_
     expect(page.locator("dl > div", has_text="Failed in this").locator("dd")).to_have_text("6")
     banner.get_by_role("button", name="POST /cart/:id/pay").click()
     expect(page.locator(".calls a")).to_have_count(5)
+
+
+def test_the_chart_of_statuses_has_the_refusals_of_a_rate_limit(shop, open_dashboard):
+    page = open_dashboard(shop, shop.token("joe", *ALL_RIGHTS), "function/limited?last=15m")
+    expect(page.locator("dl > div", has_text="2xx").locator("dd")).to_have_text("1")
+    expect(page.locator("dl > div", has_text="4xx").locator("dd")).to_have_text("4")
+    expect(page.get_by_text("Refused since the router started: 4 rate limited")).to_be_visible()
+    expect(page.locator("dl.settings")).to_contain_text("1/h for each client")
+
+
+def test_a_version_is_not_blamed_for_the_failures_of_earlier_ones(shop, open_dashboard):
+    page = open_dashboard(shop, shop.token("sue", *ALL_RIGHTS), "function/broken?last=15m")
+    expect(page.locator("dl > div", has_text="Failed in this").locator("dd")).to_have_text("8")
+    expect(page.locator(".problem.bad")).to_contain_text("5 calls of the current version failed")
 
 
 def test_the_access_log_has_a_line_of_json_for_each_request(shop):

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import re
+import time
 
 import pytest
 from playwright.sync_api import Page, expect
 
+from funker.jobs.db.schema import jobs
+from funker.jobs.queue.store import NewJob, Store
 from tests.integration.dashboard.conftest import ALL_RIGHTS
 from tests.integration.dashboard.shop import Shop
 from tests.integration.local.conftest import TemporaryMachine
@@ -138,6 +142,36 @@ def test_failed_jobs_are_grouped_by_their_status(shop, open_dashboard):
     expect(page.locator(".failures li", has_text="500")).to_contain_text("2 jobs")
 
 
+def test_a_failed_job_shows_the_body_of_its_response(shop, open_dashboard):
+    shop.deploy(
+        "busy", "import funker\ndef handle(): return funker.Response('no disk', status=503)"
+    )
+    job = shop.machine.funker.ok("submit", "busy", "--retries", "0").stdout.strip()
+    page = open_dashboard(shop, shop.admin, f"job/{job}")
+    response = page.locator("section", has=page.get_by_role("heading", name="Response"))
+    expect(response).to_contain_text("no disk")
+    shop.machine.funker.ok("jobs", "rm", job)
+
+
+def test_groups_of_failed_jobs_say_what_they_omit(open_dashboard):
+    with TemporaryMachine() as machine:
+        shop = Shop(machine)
+        machine.backend.up({"FUNKER_HTTP": str(shop.port)})
+        with contextlib.closing(Store(str(machine.state.jobs))) as store:
+            for ago, (function, number) in enumerate({"mail": 1100, "pay": 4, "ship": 2}.items()):
+                at = time.time() - ago
+                ids = store.add([NewJob(function) for _ in range(number)], at + 3600)
+                failed = jobs.update().where(jobs.c.id.in_(ids))
+                with store.transaction() as connection:
+                    connection.execute(failed.values(state="dead", created_at=at, ended_at=at))
+        page = open_dashboard(shop, shop.token("ann", *ALL_RIGHTS), "jobs")
+        expect(page.get_by_role("heading", level=1)).to_have_text("1,106 jobs failed permanently")
+        expect(page.locator(".failures li")).to_contain_text(["At least 1,000 jobs"])
+        expect(page.get_by_role("button", name="Retry these 1,000")).to_be_visible()
+        expect(page.get_by_text("omit 106 earlier jobs")).to_be_visible()
+        page.goto("about:blank")  # or the page would report that the gateway has stopped
+
+
 def test_the_link_to_all_jobs_empties_the_search_box(shop, open_dashboard):
     page = open_dashboard(shop, shop.admin, "jobs?search=word")
     expect(page.get_by_label("Search jobs")).to_have_value("word")
@@ -179,3 +213,30 @@ def test_a_call_s_page_reports_an_outage_and_recovers(shop, open_dashboard, cons
         page.reload()
         expect(page.get_by_role("alert")).to_contain_text("responding")
     expect(heading).to_contain_text("plain succeeded")
+
+
+def test_a_call_that_was_opened_during_an_outage_appears_after_it(shop, open_dashboard, console):
+    console.expected_statuses = (502, 503, 504)
+    id = call_id(shop, "plain")
+    page = open_dashboard(shop, shop.admin, f"call/{id}")
+    heading = page.get_by_role("heading", level=1)
+    expect(heading).to_contain_text("plain succeeded")
+    page.get_by_role("link", name="Functions").click()
+    shop.machine.down()
+    try:
+        page.go_back()
+        expect(page.locator("main").get_by_role("alert")).to_contain_text("isn\u2019t responding")
+    finally:
+        shop.machine.backend.up({})
+    expect(heading).to_contain_text("plain succeeded")
+    console[:] = [line for line in console if "net::ERR_" not in line]
+
+
+def test_a_page_that_loads_during_an_outage_stays_signed_in(shop, open_dashboard, console):
+    console.expected_statuses = (503,)
+    page = open_dashboard(shop, shop.admin, "jobs")
+    page.route("**/function/funker.page", lambda route: route.fulfill(status=503))  # as a proxy
+    page.reload()
+    expect(page.get_by_role("alert")).to_contain_text("responding")
+    page.unroute_all()
+    expect(page.get_by_role("button", name="Sign out")).to_be_visible()

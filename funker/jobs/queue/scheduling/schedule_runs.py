@@ -36,6 +36,17 @@ def unfinished(store: Store, function: str) -> str:
     return next((row.id for row in store.execute(_select_oldest, of_function=function)), "")
 
 
+def manual_run_key(function: str) -> str:
+    """Return the name of the note with the ID of the function's last manual run."""
+    return f"manual-run:1:{function}"  # the number is the version of the format
+
+
+def last_manual(store: Store, function: str) -> Job | None:
+    """Return the function's last manual run, unless it has been removed."""
+    id = store.get_metadata(manual_run_key(function))
+    return store.get(id, with_input=False) if id else None
+
+
 def postpone_overlapping(store: Store, starting: Iterable[DueJob], now: float) -> set[str]:
     """Take the runs that must wait for another one out of the queue, and return their IDs."""
     postponed = set()

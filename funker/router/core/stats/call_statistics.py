@@ -251,8 +251,7 @@ class Totals:
     def _end_minute(self) -> None:
         """Merge the current version's counters into the per-version counters of this minute."""
         for image, counts in self._this_minute.items():
-            if counts.calls:  # refusals alone make no rollup
-                self._by_version[self._versions.get(image, self.version)].merge(counts)
+            self._by_version[self._versions.get(image, self.version)].merge(counts)
         self._this_minute = defaultdict(MinuteCounters)
 
     def recent(self, minute: int) -> RecentCalls:
@@ -354,7 +353,7 @@ class MinuteCounters:
         self.paths = PathStats()
         #: Errors by replica. They aren't stored, so `merge` leaves them out.
         self.replica_errors: Counter[str] = Counter()
-        #: As in `RecentCalls`. They aren't stored either.
+        #: As in `RecentCalls`. They aren't stored either, except that refusals become 4xx statuses.
         self.step_failures = 0
         self.abandoned = 0
         self.refused = 0
@@ -367,5 +366,5 @@ class MinuteCounters:
         self.success_buckets.update(other.success_buckets)
         self.failure_buckets.update(other.failure_buckets)
         self.downstream_ms.update(other.downstream_ms)
-        self.statuses.update(other.statuses)
+        self.statuses += other.statuses + Counter({"4xx": other.refused})
         self.paths.merge(other.paths.top())

@@ -7,6 +7,7 @@ import random
 import pytest
 
 from funker.protocol.call_record import CallRecord
+from funker.protocol.messages import Denied
 from funker.protocol.status import RecentCalls
 from funker.router.core.stats.call_statistics import Totals
 from funker.telemetry.rollups import RECENT_MINUTES
@@ -126,3 +127,11 @@ def test_recent_calls_are_counted_after_the_clock_is_set_back() -> None:
     assert (totals.recent(1000).calls, totals.recent(1000).errors) == (1, 1)
     add(totals, 10**12)  # a call of thirty years, which counts as one of more than a day
     assert totals.recent(1000).calls == 2
+
+
+def test_refusals_are_4xx_statuses_of_their_minute_but_no_calls() -> None:
+    totals = Totals()
+    totals.add_refusals(Denied(function="add", code="rate_limited", count=34, message="too many"))
+    (rollup,) = totals.take_rollups("add", 0)
+    assert (rollup.calls, rollup.statuses) == (0, {"4xx": 34})
+    assert (totals.recent(1).refused, totals.recent(1).client_errors) == (34, 0)
