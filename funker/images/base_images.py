@@ -17,7 +17,7 @@ from funker.images.dockerfiles.stages import BaseImage
 from funker.images.origin import digest_reference, is_local
 from funker.images.references import is_local_name
 from funker.images.registry import PullError, pull, remote_digest
-from funker.progress_log import report_progress, report_warning
+from funker.progress_log import report_progress
 
 
 def identity_of(image: BaseImage, *, docker: DockerClient) -> str:
@@ -38,18 +38,15 @@ def identity_of(image: BaseImage, *, docker: DockerClient) -> str:
 
 
 def pull_newer(images: Iterable[BaseImage], *, docker: DockerClient) -> None:
-    """Update those of the engine's images that are from a registry. A failure is a warning."""
+    """Update those of the engine's images that are from a registry. Raises `PullError`."""
     for image in images:
         if image.platform or "@" in image.reference:
             continue
         with contextlib.suppress(APIError):  # an invalid name
             attrs = inspect_image(docker, image.reference)
             if attrs and not is_local(image.reference, attrs, docker=docker):
-                try:
-                    _require_in_registry(image, digest_reference(image.reference, attrs), docker)
-                    _pull(image, docker)
-                except PullError as error:
-                    report_warning(f"{error.message}. The build uses the engine's copy")
+                _require_in_registry(image, digest_reference(image.reference, attrs), docker)
+                _pull(image, docker)
 
 
 def _require_in_registry(image: BaseImage, by_digest: str, docker: DockerClient) -> None:
@@ -60,7 +57,8 @@ def _require_in_registry(image: BaseImage, by_digest: str, docker: DockerClient)
     if not remote_digest(docker, by_digest):
         raise PullError(
             f"can't pull {image.reference}: its registry doesn't respond, or lacks the engine's "
-            f"copy, which only `docker pull {image.reference}` replaces"
+            f"copy, which only `docker pull {image.reference}` replaces",
+            hint="To build on the engine's copy, leave out `--pull`.",
         )
 
 

@@ -91,6 +91,10 @@ class Content(NamedTuple):
         if len(content) > limit:
             problem = f"the content is larger than the {limit} bytes of a {self.kind}"
             raise self.document.error_at(self.path, problem)
+        if self.kind == "secret" and not content:
+            problem = f"{self.file or self.origin['environment']} is empty"
+            hint = "Give the secret a value, or remove it from the functions that don't need it."
+            raise self.document.error_at(self.path, problem, hint=hint)
         return content
 
     def line_break_warning(self) -> str:
@@ -98,10 +102,6 @@ class Content(NamedTuple):
         if self.file:
             remedy = f"To store it without: printf %s 'VALUE' > {shlex.quote(str(self.file))}"
         return self.document.with_position(self.path, f"{LINE_BREAK_WARNING}. {remedy}")
-
-    def empty_warning(self) -> str:
-        problem = f"{self.file or self.origin['environment']} is empty, and so is the secret"
-        return self.document.with_position(self.path, f"{problem}. A swarm refuses an empty secret")
 
     def require_outside(self, source: Source) -> None:
         """Raise `FileError` if a secret's file, or the `.env` with its variable, is copied."""
@@ -164,8 +164,6 @@ class ContentCache:
                 content = origin.read()
                 if kind == "secret" and has_stray_line_break(content):
                     report_warning(origin.line_break_warning())
-                if kind == "secret" and not content:
-                    report_warning(origin.empty_warning())
                 name, is_new = self._store(kind, base_name, content, create=False)
                 self._names[kind, base_name] = name
                 if is_new:

@@ -28,7 +28,6 @@ from funker.images.source.git_command import (
     LIST_TIMEOUT_S,
     SUBJECT_COMMAND,
     FetchError,
-    Unreachable,
     parse_subject,
     run_git,
 )
@@ -59,8 +58,8 @@ def open_source(
 ) -> Source:
     """Return the source at an address (see `address`). Fetched files are cached for at least a day.
 
-    With `update`, a cached repository is updated if the remote is reachable. Raises `AddressError`
-    or `FetchError`, and `SourceError` or `SpecError` for an invalid source.
+    With `update`, a cached repository is updated. Raises `AddressError` or `FetchError`, and
+    `SourceError` or `SpecError` for an invalid source.
     """
     address = _parse_local_first(src)
     read = partial(read_source, handler=handler, runtime=runtime, command=command, options=options)
@@ -88,14 +87,8 @@ def checkout(address: Git, *, update: bool) -> tuple[Path, str]:
         ),
     ):
         copy = cache.current()
-        if copy is None:
-            copy = _fetch(address, cache, None)
-        elif update and not COMMIT.fullmatch(address.ref):
-            try:
-                copy = _fetch(address, cache, copy)
-            except Unreachable as exc:
-                report_warning(exc.message)
-                report_progress(f"using {address} {_describe_checkout(address, copy)}")
+        if copy is None or (update and not COMMIT.fullmatch(address.ref)):
+            copy = _fetch(address, cache, copy)
         else:
             report_progress(f"using {address} {_describe_checkout(address, copy)}")
         cache.mark_used(copy.commit)

@@ -593,7 +593,7 @@ def test_ssh_runs_in_batch_mode_unless_the_user_sets_its_command(fetch, tmp_path
     assert (tmp_path / "typed").read_text().splitlines()[-1].startswith("-i other")
 
 
-def test_an_unreachable_host_does_not_matter_if_there_is_a_copy(
+def test_an_unreachable_host_matters_only_for_an_update_or_a_first_fetch(
     fetch, repository, tmp_path, progress, closed_port
 ):
     config = tmp_path / "gitconfig"
@@ -603,9 +603,10 @@ def test_an_unreachable_host_does_not_matter_if_there_is_a_copy(
     fetch("http://git.test/add@main")
     config.write_text(before + insteadof.replace(f"file://{repository.path.parent}", closed_port))
 
-    assert text(fetch("http://git.test/add@main", update=True)) == HANDLER
-    assert progress[0].startswith("warning: can't fetch http://git.test/add@main: ")
-    assert progress[1].startswith("using http://git.test/add@main as fetched just now")
+    with pytest.raises(Unreachable, match=r"can't fetch http://git\.test/add@main"):
+        fetch("http://git.test/add@main", update=True)
+    assert text(fetch("http://git.test/add@main")) == HANDLER
+    assert progress[-1].startswith("using http://git.test/add@main as fetched just now")
 
     with pytest.raises(Unreachable) as caught:
         fetch("http://git.test/other")

@@ -98,14 +98,15 @@ def test_a_dockerfiles_own_ignore_file_applies(command, encoding):
     assert ".env" not in done.stdout + done.stderr
 
 
-def test_exclude_is_refused_or_with_a_command_gets_a_warning(command):
+def test_exclude_is_refused_except_for_a_command_in_development(command):
     source = command.write("FROM funker-python\nCOPY \\\n --exclude=a . .\n", file="Dockerfile")
     refused = command.run("run", source, "--call", "{}")
     assert refused.code == 2
     assert "Dockerfile:2: this instruction needs a Docker engine" in refused.stderr
-    warned = command.run("run", source, "--command", "true", "--call", "{}")
-    assert warned.code == 0
-    assert "Dockerfile:2: the local backend ignores `--exclude`" in warned.stderr
+    assert command.run("run", source, "--command", "true", "--call", "{}").code == 0
+    refused = command.run("build", source, "--command", "true", "--backend", "local")
+    assert refused.code == 2
+    assert "Dockerfile:2: the local backend can't apply `--exclude`" in refused.stderr
 
 
 def test_a_command_runs_without_the_build_settings_and_their_secret(command):

@@ -102,9 +102,11 @@ def test_a_line_break_after_a_secret_of_one_line_is_stored_with_a_warning(
 
 @pytest.mark.parametrize("text", ["PASS=", "PASS=''", "PASS=${UNSET:-}"])
 @pytest.mark.parametrize("options", [[], ["--dry-run"]])
-def test_an_empty_secret_gets_a_warning(run_cli, project, text, options):
+def test_an_empty_secret_is_refused(run_cli, fake_backend, project, text, options):
     Path(".env").write_text(text)
-    assert run_cli("deploy", *options)[2].count("PASS is empty, and so is the secret") == 1
+    before = fake_backend.deployed()
+    code, _, err = run_cli("deploy", *options)
+    assert (code, "PASS is empty" in err, fake_backend.deployed()) == (2, True, before)
 
 
 def test_a_secret_of_several_lines_without_quotes_stops_the_deploy(run_cli, fake_backend, project):

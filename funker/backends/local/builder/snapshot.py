@@ -94,12 +94,14 @@ def without_build_options(source: Source) -> Source:
     if not source.is_for_development and (unused := [f for f in flags if f != "--dockerfile"]):
         hint = "It builds no images. Leave the option out, or deploy to a swarm."
         raise Unsupported("local", unused[0].removeprefix("--"), hint=hint)
-    if source.has_custom_dockerfile:  # with a command, it is neither built nor refused
+    # With a command, a Dockerfile is neither built nor refused.
+    if source.has_custom_dockerfile and not source.is_for_development:
         ignore_file = ignore_file_of(source.location, source.dockerfile_path)
-        for line in dockerfile_reader.exclude_lines(source.dockerfile()):
-            report_warning(
-                f"{source.dockerfile_path}:{line}: the local backend ignores `--exclude`, "
-                f"and copies these files. List them in {ignore_file} instead"
+        if lines := dockerfile_reader.exclude_lines(source.dockerfile()):
+            raise dockerfile_reader.DockerfileTooMuch(
+                f"{source.dockerfile_path}:{lines[0]}: the local backend can't apply `--exclude`, "
+                "and would deploy these files",
+                hint=f"List them in {ignore_file} instead.",
             )
     if source.without_dockerfile:
         if source.dockerfile_path != source.location / "Dockerfile":

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 from collections.abc import Callable, Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -19,8 +20,7 @@ from funker.images.base_images import identity_of, pull_newer
 from funker.images.builder import Image, base_image
 from funker.images.dockerfiles.stages import BaseImage
 from funker.images.errors import BaseImageError
-from funker.images.registry import push
-from funker.progress_log import progress_handler
+from funker.images.registry import PullError, push
 
 DIGEST = "sha256:d1990f569f6ebbc4c0872035a0ea22e1b9cf6345e7e7781f547eb3d6806e408b"
 REGISTRY = "10.77.1.254:5000"
@@ -161,11 +161,9 @@ def test_pull_replaces_only_an_image_whose_digest_the_registry_has(
     recorded({"/distribution/theirs/x:1/json": found})
     if in_registry:
         recorded({f"/distribution/theirs/x@{DIGEST}/json": found})
-    warnings = []
-    with progress_handler(lambda _: None, warn=warnings.append):
+    with contextlib.nullcontext() if is_pulled else pytest.raises(PullError, match="lacks"):
         pull_newer([BaseImage("theirs/x:1")], docker=engine.client)
     assert ("/images/create" in requested) is is_pulled
-    assert bool(warnings) is not is_pulled
 
 
 @pytest.mark.parametrize(
