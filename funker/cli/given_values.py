@@ -71,24 +71,15 @@ def given_values(
 
 
 def overridden_values(given: Sequence[Given]) -> Iterator[str]:
-    """Yield a warning for each option with a value that a later, different value replaces."""
+    """Yield a warning for each option that takes one value, and has got different ones."""
     for option in given:
         parameter = option.parameter
-        if not isinstance(parameter, TyperOption) or len(set(option.values)) == 1:
+        if not isinstance(parameter, TyperOption) or parameter.multiple or parameter.is_flag:
             continue
-        last = option.values[-1]
-        if parameter.secondary_opts:
-            negation = parameter.secondary_opts[0]
-            winner = option.label if last else negation
-            yield f"{option.label} and {negation} are both given. The last one counts: {winner}"
-        elif not parameter.multiple:
+        if len(set(option.values)) > 1:
+            last = option.values[-1]
             quoted = HIDDEN if _may_be_secret(last) else truncate(repr(last), _MAX_QUOTED_CHARS)
             yield f"{option.label} is given more than once. The last value counts: {quoted}"
-        elif (parameter.metavar or "").startswith("NAME="):
-            names = [pair.partition("=")[0] for pair in dict.fromkeys(option.values)]
-            # The values aren't quoted, because those of variables may be secrets.
-            for name in dict.fromkeys(name for name in names if names.count(name) > 1):
-                yield f"{option.label} sets {name} more than once. The last value counts"
 
 
 def _may_be_secret(value: str) -> bool:

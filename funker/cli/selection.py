@@ -94,7 +94,7 @@ def select_functions(
     """Return the selected functions. Raises `UsageError`, `SpecError` or `FileError`.
 
     `--file` and `--environment` may come from variables that were set for `deploy`. So unless
-    `is_strict` is set, those variables only cause a warning for a source outside of the project.
+    `is_strict` is set, those variables don't apply to a source outside of the project.
     `project_flag` names an option that is an error without a project. `keep` is for a deploy, which
     keeps earlier options. With `may_ask`, a terminal is asked for what an
     environment's entry lacks. Without `needs_variables`, the caller refuses unset variables.
@@ -156,7 +156,6 @@ def _select(
                 "so it would be deployed outside of that environment",
                 hint="Add it to funker.yaml, or unset the variable.",
             )
-        warn(f"the environment {request.environment} has no effect: no project has this function")
     return selection
 
 
@@ -191,7 +190,6 @@ def _from_project(
     project, names = found
     is_optional = not is_strict and request.file == Path(os.environ.get("FUNKER_FILE", ""))
     if is_optional and project.names_of(arguments) is None and is_source(arguments[0]):
-        warn(f"{project.path} has no effect: {arguments[0]} isn't one of its functions")
         return None
     functions = project.select(names)
     if not (request.environment or request.flags.keys() & {"command", "release_command"}):

@@ -26,9 +26,6 @@ from funker.spec.versions import (
     version_from_labels,
 )
 
-#: Versions without a `deploy_id` that are further apart than this aren't from one deploy.
-_MAX_DEPLOY_S = 3600.0
-
 
 class Plan(NamedTuple):
     #: The version to restore, by function.
@@ -75,11 +72,8 @@ def left_behind(
     history: Sequence[Version],
     target: Version,
     functions: Sequence[DeployedFunction],
-) -> tuple[list[str], list[str]]:
-    """Return the other functions that run a deploy which `function` leaves for `target`.
-
-    The second list has those for which that is unknown.
-    """
+) -> list[str]:
+    """Return the other functions that run a deploy which `function` leaves for `target`."""
     restored = _origin(history, target)
     origins = (_origin(history, version) for version in history)
     undone = [version for version in origins if version.number > restored.number]
@@ -96,8 +90,7 @@ def left_behind(
     }
     known = {name for name, about in canaries.items() if about.deploy_id in ids - {""}}
     known.update(_with_ids(running, ids))
-    unknown = {name for version in undone for name in _possibly_deployed_with(version, running)}
-    return sorted(known), sorted(unknown - known)
+    return sorted(known)
 
 
 def _of_last_deploy(
@@ -124,17 +117,6 @@ def _of_last_deploy(
 def _with_ids(running: Mapping[str, Version], deploy_ids: Collection[str]) -> list[str]:
     known_ids = {*deploy_ids} - {""}
     return [name for name, version in running.items() if version.about.deploy_id in known_ids]
-
-
-def _possibly_deployed_with(version: Version, running: Mapping[str, Version]) -> list[str]:
-    """For a version without a `deploy_id`, return the functions that may share its deploy."""
-    return [
-        name
-        for name, other in running.items()
-        if not (version.about.deploy_id or other.repeats)
-        and other.about.by == version.about.by
-        and abs(other.at - version.at) < _MAX_DEPLOY_S
-    ]
 
 
 def _origin(history: Sequence[Version], version: Version) -> Version:

@@ -38,9 +38,7 @@ def tmp_warnings(
     mounts = () if is_local else config.mounts  # the local backend mounts nothing on /tmp
     shared = [*config.writable, *(mount.target for mount in mounts if mount.type != "tmpfs")]
     if _TMP in map(posixpath.normpath, shared):
-        if config.isolation != "none":
-            yield f"{name}: its calls share /tmp, because of `--writable` or a mount. {advice}"
-        return
+        return  # the user has chosen to share it
     if not is_local:
         if config.preload:
             yield (

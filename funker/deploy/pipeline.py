@@ -19,7 +19,7 @@ from funker.images.source.entrypoint import DEFAULT_HANDLER
 from funker.images.source.function_decorator import is_decorated
 from funker.images.source.handler_arguments import signature_of
 from funker.images.source.reader import Source, name_of
-from funker.progress_log import report_progress, report_warning
+from funker.progress_log import report_note, report_progress
 from funker.spec import FunctionConfig, FunctionSpec, SpecError, build_variables, startup_hints
 from funker.spec.environments import temporary_owner
 from funker.spec.labels import UNPUSHED_LABEL
@@ -107,7 +107,7 @@ def build_spec(
     if config.secret_variables and (source is None or source.has_custom_dockerfile):
         backend.require_secret_variables(image)
     if config.port is None and image.port is not None:
-        report_warning(f"no port is set, so this is a web app on its exposed port, {image.port}")
+        report_note(f"no port is set, so this is a web app on its exposed port, {image.port}")
         config = _as_web_app(config, image.port)
         source = source and replace(source, port=image.port)
         signature = signature_of(source, config)

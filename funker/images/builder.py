@@ -361,7 +361,7 @@ def _build_generated(
         except BuildxUnusable as error:  # such as behind a proxy that only passes the plain API
             if buildx.is_forced:
                 raise
-            report_warning(f"using the classic builder, because buildx fails: {error.message}")
+            report_progress(f"using the classic builder, because buildx fails: {error.message}")
     return run(
         docker, dockerfile=dockerfile, extra=extra, files=files, tag=plan.tag, buildargs=buildargs
     )

@@ -24,7 +24,7 @@ from funker.images.plan import LABEL_SOURCE, digest, has_runtime, tag_of
 from funker.images.references import familiar_name
 from funker.images.registry import PullError, find_pushed, pull
 from funker.images.source.reader import Source
-from funker.progress_log import report_progress, report_warning
+from funker.progress_log import report_progress
 from funker.spec.parse.build_options import PROXY_ARGUMENT
 
 #: Matches the names of the runtime images. Their hash is already part of the plan.
@@ -169,7 +169,7 @@ def _pull_pushed(name: str, registry: str, tag: str, docker: DockerClient) -> st
         try:
             pull(reference, docker=docker)
         except PullError as error:
-            report_warning(f"{error.message}. Building it again")
+            report_progress(f"{error.message}. Building it again")
     return reference
 
 

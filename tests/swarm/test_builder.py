@@ -272,7 +272,7 @@ def test_the_classic_builder_takes_over_from_a_failing_buildx_unless_buildkit_is
     assert "FUNKER_BUILDER=classic" in caught.value.hint
 
     image = build_here(directory, buildx=Buildx(failing, environ))
-    assert "warning: using the classic builder, because buildx fails: 403 Forbidden" in lines
+    assert "using the classic builder, because buildx fails: 403 Forbidden" in lines
     assert run(engine, image, "cat", "handler.py") == HANDLER
 
 

@@ -22,7 +22,6 @@ from funker.backends.local.control_plane import lifecycle
 from funker.backends.local.control_plane.saved_settings import OFF, UpOptions
 from funker.backends.local.process import remove_tree
 from funker.backends.local.state import StateDirectory
-from funker.progress_log import report_warning
 
 #: The gateway takes the first free one of these ports. They leave 8080 to `funker up`.
 DEFAULT_PORTS = range(8090, 8190)
@@ -114,8 +113,6 @@ def _up_with_gateway(
                     raise
             else:
                 return
-        if candidate == http and not is_required:
-            report_warning(f"can't listen at {options.address}: {problem}. Trying another port")
     raise ControllerFailed(
         f"can't listen at {options.address}: {problem}", hint="Choose another port with `--http`."
     )

@@ -187,8 +187,6 @@ def init(
         )
     names = content["functions"]
     sources = [directory / fields["source"] for fields in names.values() if "source" in fields]
-    if not sources:
-        output.warn(f"the file lists only deployed functions. {_NO_SOURCE_HINT}")
     ignore_files = [(add_dockerignore, source) for source in dict.fromkeys(sources)]
     for add, place in (*ignore_files, (add_gitignore, directory)):
         try:

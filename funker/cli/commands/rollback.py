@@ -282,16 +282,10 @@ class _Rollback(NamedTuple):
             with output.progress():
                 target = rollback.choose_target(self.backend, name, history, number)
             self._apply(app_rollback.Plan({name: target}), is_single=True)
-        known, unknown = app_rollback.left_behind(function, history, target, functions)
-        if known:
+        if newer := app_rollback.left_behind(function, history, target, functions):
             output.warn(
-                f"the newer deploy still runs in {', '.join(known)}. Without a name, "
+                f"the newer deploy still runs in {', '.join(newer)}. Without a name, "
                 "`funker rollback` undoes the last deploy of a whole project or app"
-            )
-        if unknown:
-            output.warn(
-                f"the newer deploy may still run in {', '.join(unknown)}: it didn't record its "
-                "functions. Compare their `funker versions`"
             )
 
     def _apply(self, plan: Plan, *, is_single: bool) -> int:

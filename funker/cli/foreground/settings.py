@@ -32,7 +32,6 @@ def as_temporary(
     if not function.settings.keys() & {"replicas", "scale"}:
         config = config.changed(scale=None, replicas=1)
     elif config.scale is None and not config.replicas:
-        warn(f"{config.name} runs with one replica, because none would serve no calls")
         config = config.changed(replicas=1)
     if is_local:
         config = _without_swarm_settings(config, function.settings, warn)

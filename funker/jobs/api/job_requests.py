@@ -183,8 +183,6 @@ class Submit(JobsRequest):
         await jobs.require_admission((self.function, self.callback))
         id = await jobs.submit(job, call.service, refusal=self.refusal(now))
         warnings = await jobs.warnings(job, id, now, call.service)
-        if self.body is None and "content_type" in self.model_fields_set:
-            warnings.append("content_type is ignored, because the job has no body")
         if self.manual_run and self.function in jobs.runner.without_overlap:
             oldest = await jobs.store_thread.run(
                 lambda store: schedule_runs.unfinished(store, self.function)

@@ -139,17 +139,8 @@ def _django_app(files: Files) -> App | None:
     django_settings = _django_settings(files)
     if _has_external_database(django_settings):
         settings = server(line) | {"release_command": MIGRATE}
-        if re.search(r"BASE_DIR.*sqlite3|sqlite:///\w", django_settings):
-            warnings.append(
-                "set its database's variable. With the SQLite file in its own directory, "
-                "migrations and rows are lost"
-            )
     elif "sqlite3" in django_settings:  # the files of a release command are discarded
         settings = server(f"{MIGRATE} && exec {line}")
-        warnings.append(
-            "its SQLite database is in its own directory, so each replica starts with a new one, "
-            "and loses it when it stops. Move the database to a volume or a server"
-        )
     else:
         settings = server(line)
     return App("a Django app", settings, warnings=tuple(warnings))

@@ -287,7 +287,7 @@ def _rollback_warnings(
 ) -> list[str]:
     restored = rollback_spec.restorable(target, history, Access.of(function.http))
     warnings = rollback_spec.describe_kept(target, restored)
-    if newer := app_rollback.left_behind(function, history, target, functions)[0]:
+    if newer := app_rollback.left_behind(function, history, target, functions):
         warnings.append(f"the newer deploy goes on running in {', '.join(newer)}")
     return warnings
 

@@ -114,7 +114,6 @@ def test_a_job_runs_with_each_extreme_value_and_each_pair_of_options(machine):
     [
         ({"timeout": 61}, "capped at the 60 s of add"),
         ({"timeout": 0}, "doesn't turn the timeout off"),
-        ({"content_type": "text/plain"}, "content_type is ignored"),
     ],
     ids=str,
 )

@@ -112,6 +112,8 @@ def test_a_repeated_option_accumulates_or_the_last_one_wins_with_a_warning(
             both, warning = run(option, *first, *second)
             if option.multiple:
                 assert ([str(value) for value in both], warning) == ([first[1], second[1]], "")
+            elif option.is_flag:
+                assert (both, warning) == run(option, *second)
             else:
                 assert (both, "") == run(option, *second, *second)
                 assert warning.startswith(f"warning: {flag_of(option)} "), (first, second)
@@ -148,13 +150,8 @@ def test_both_values_of_a_repeatable_setting_reach_the_function(
             "--timeout 5 --timeout=9",
             "--timeout is given more than once. The last value counts: '9'",
         ),
-        (
-            "--no-public --public",
-            "--public and --no-public are both given. The last one counts: --public",
-        ),
-        ("-e A=old -e B=1 -eA=new", "--env sets A more than once. The last value counts"),
-        ("--ulimit as=1g --ulimit as=2g", "--ulimit sets as more than once. The last value counts"),
-        ("-e A=1 -e A=1 --reset --reset", ""),
+        ("--no-public --public -e A=old -eA=new", ""),
+        ("--timeout 5 --timeout 5 --reset --reset", ""),
         ("-m --port --port 1", ""),
         ("--port 1 -- --port 2", ""),
     ],

@@ -132,7 +132,6 @@ def test_an_unrecorded_deploy_is_not_guessed(deploy, running, ok, run_cli, fake_
     ok("rollback")
     code, _, err = run_cli("rollback")
     assert (code, "`funker rollback b`" in err, running()) == (2, True, {"a": 2, "b": 2})
-    assert "may still run in" in ok("rollback", "a")
 
 
 def test_a_slow_clock_does_not_hide_the_last_deploy(deploy, fake_backend):

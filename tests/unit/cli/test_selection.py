@@ -97,8 +97,7 @@ def test_a_directory_isn_t_deployed_without_its_project_s_invalid_file(run_cli, 
 def test_deploy_s_variables_don_t_stop_other_commands(run_cli, fake_backend, tree, monkeypatch):
     monkeypatch.setenv("FUNKER_FILE", "shop/funker.yaml")
     monkeypatch.setenv("FUNKER_ENVIRONMENT", "qa")
-    code, _, err = run_cli("build", "./alone")
-    assert (code, "shop/funker.yaml has no effect" in err) == (0, True)
+    assert run_cli("build", "./alone")[0] == 0
     assert run_cli("deploy", "./alone")[0] == 2
 
 

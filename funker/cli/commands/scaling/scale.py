@@ -67,11 +67,6 @@ def scale(
                 backend.unpin(function.name)
             else:
                 backend.scale(function.name, count)
-        if function.stack and (count is not None or not function.adopted):
-            output.warn(
-                f"{function.name} belongs to the stack {function.stack}: the next `docker "
-                "stack deploy` restores the number in its file"
-            )
         output.data(f"{function.name}\n")
         output.note(_summary(function, count))
     if stopped := [function.name for function, count in targets if count == 0]:

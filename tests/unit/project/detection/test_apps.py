@@ -217,8 +217,6 @@ def test_other_directories_are_not_apps(files):
 @pytest.mark.parametrize(
     ("files", "warning"),
     [
-        (django("sqlite3"), "loses it when it stops"),
-        (django("dj_database_url.config(default='sqlite:///db')"), "rows are lost"),
         (django("", "Django"), "development server"),
         (django() | {"Procfile": "web: a"}, "no migrations run"),
         (django() | {"Dockerfile": GUNICORN_IMAGE}, "set `release_command"),
