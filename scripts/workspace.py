@@ -68,7 +68,7 @@ def prepare() -> None:
         if usable and STAMP.read_text() == fingerprint:
             return
         STAMP.unlink(missing_ok=True)
-        python = _find_python()
+        python = find_python()
         if not works(python, "-c", "import ensurepip"):  # Debian has a separate package for it
             permission.install([f"python{PYTHON}-venv"])
         say(f"making the virtualenv {VENV.name} (once)")
@@ -89,7 +89,7 @@ def prepare_tests() -> None:
         link.symlink_to(node)
 
 
-def _find_python() -> str:
+def find_python() -> str:
     """Return the interpreter for the virtualenv. Raises LabError if the machine has none."""
     name = os.environ.get(PYTHON_VARIABLE) or f"python{PYTHON}"
     if python := shutil.which(name):

@@ -44,4 +44,5 @@ jobs:
       - uses: actions/setup-node@v4
         with:
           node-version: 26
+      - run: scripts/site
       - run: scripts/test

@@ -1,4 +1,5 @@
-# Publishes the tagged version: the controller's image to this repository's packages, the wheel to PyPI.
+# Publishes the tagged version: the controller's image to this repository's packages, the wheel to PyPI,
+# and the manual to GitHub Pages.
 # CONTRIBUTING.md describes the one-time setup.
 name: Release
 on:
@@ -64,3 +65,29 @@ jobs:
           name: dist
           path: dist
       - uses: pypa/gh-action-pypi-publish@release/v1
+
+  manual:
+    needs: publish
+    runs-on: ubuntu-24.04
+    environment:
+      name: github-pages
+      url: ${{ steps.deployment.outputs.page_url }}
+    permissions:
+      contents: read
+      pages: write
+      id-token: write
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-python@v5
+        with:
+          python-version-file: .python-version
+      - uses: actions/configure-pages@v6
+        id: pages
+      - run: scripts/site --source-url "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" --tag "$GITHUB_REF_NAME" --site-url "$SITE_URL/"
+        env:
+          SITE_URL: ${{ steps.pages.outputs.base_url }}
+      - uses: actions/upload-pages-artifact@v5
+        with:
+          path: build/site
+      - uses: actions/deploy-pages@v5
+        id: deployment

@@ -11,13 +11,13 @@ from tests.docs.pages import DOCUMENTS
 
 
 def anchors(document: Path) -> set[str]:
-    """Return the anchors that GitHub makes of the headings."""
+    """Return the anchors that GitHub makes of the headings.
+
+    A repeated heading has no anchor here, because GitHub and the site number it differently.
+    """
     text = re.sub(r"^ *```.*?^ *```$", "", document.read_text("utf-8"), flags=re.M | re.S)
     words = [re.sub(r"\]\(.+?\)", "", heading) for heading in re.findall(r"^#+ (.+)$", text, re.M)]
-    names = [re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in words]
-    # GitHub numbers repeated headings: the anchor of the second heading ends in `-1`.
-    numbered = {f"{name}-{names[:at].count(name)}" for at, name in enumerate(names)}
-    return {*names, *numbered}
+    return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in words}
 
 
 @pytest.mark.parametrize("document", DOCUMENTS, ids=lambda path: path.name)

@@ -102,6 +102,7 @@ def test_each_step_of_a_release_waits_for_the_nightly_jobs():
         "image": "test",
         "package": "image",
         "publish": "package",
+        "manual": "publish",
     }
 
 

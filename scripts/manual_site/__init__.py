@@ -1,0 +1,5 @@
+"""Turns `docs/` into the source of the manual's site, which `scripts/site` builds with Zensical.
+
+pages       the text of each page, with links that work on the site
+navigation  the menu, from the table of contents in docs/README.md
+"""
