@@ -76,6 +76,7 @@ def _publish(report: Report, groups: Mapping[str, GroupResult]) -> None:
     assert report.publish is not None
     groups = {name: groups[name] for name in GROUPS if name in groups}
     results.save(groups, results.FILE)
+    groups = {name: group.beside_rivals() for name, group in groups.items()}
     (report.publish / CHART_FILE).write_text(_chart(groups))
     image = f"![Funker beside its rivals: the figures of the table below]({CHART_FILE})"
     rows = table.markdown([row for group in groups.values() for row in group.comparisons])

@@ -19,6 +19,11 @@ class GroupResult:
     #: Sentences about the machine and the rivals' versions.
     conditions: Sequence[str]
 
+    def beside_rivals(self) -> GroupResult:
+        """Return the group without the rows that compare Funker with itself."""
+        rows = [row for row in self.comparisons if not row.reference.is_funker]
+        return GroupResult(rows, self.conditions)
+
 
 def load(file: Path) -> dict[str, GroupResult]:
     saved = json.loads(file.read_text()) if file.exists() else {}

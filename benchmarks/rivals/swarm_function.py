@@ -47,7 +47,7 @@ def compare(schedule: Schedule, *, compiled: bool = True) -> list[Comparison]:
         Comparison.of_turns(
             work,
             "requests/s",
-            {name: results.pop(name) for name in isolated},
+            {name: results[name] for name in isolated},
             reference=function.CONTAINER_ISOLATION,
             target_ratio=MIN_PROCESS_RATIO,
         ),

@@ -89,6 +89,11 @@ def test_the_bars_are_proportional_to_the_medians() -> None:
     assert [width / widths[-1] for width in widths] == pytest.approx([1.5, 0.25, 1], rel=0.01)
 
 
+def test_the_manual_has_no_row_that_compares_funker_with_itself() -> None:
+    with_itself = Comparison("Jobs", "jobs/s", SAMPLES, PROCESS, 1.0, higher_is_better=True)
+    assert results.GroupResult([with_itself, RATE], []).beside_rivals().comparisons == [RATE]
+
+
 @pytest.mark.parametrize("benchmark", ["rivals", "overhead"])
 def test_publishing_replaces_only_the_section_of_the_benchmark(
     benchmark: str, tmp_path: Path
