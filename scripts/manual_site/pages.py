@@ -10,7 +10,7 @@ import package_page
 
 #: This file becomes a page, so that the search finds its settings.
 SETTINGS_FILE = "docs/reference/funker.yaml"
-_SETTINGS_PAGE = "docs/reference/funker-yaml.md"
+_SETTINGS_PAGE = SETTINGS_FILE.replace(".", "-") + ".md"
 _FOR_CONTRIBUTORS = "docs/architecture.md"
 
 
