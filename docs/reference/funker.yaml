@@ -22,7 +22,7 @@ functions:
     base: python:3.15-slim        # the base image
     pull: false                   # true: each deploy pulls the base images, and builds on newer ones
 
-    # For a source with a Dockerfile: docs/reference/builds.md.
+    # For a source with a Dockerfile: docs/guides/builds.md.
     # dockerfile: docker/Dockerfile     # relative to the source, as in Compose
     # target: production          # the stage to build; default: the last one
     # build_args:                 # values for its ARG lines

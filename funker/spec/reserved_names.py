@@ -1,6 +1,6 @@
 """Function names, secret names and labels that are reserved for Funker. Pure.
 
-docs/reference/names.md lists them for users.
+docs/guides/keys.md lists them for users.
 """
 
 from __future__ import annotations

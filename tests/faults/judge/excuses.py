@@ -38,8 +38,8 @@ ELECTION_S = 60.0
 class Excuse:
     """An exception from a check."""
 
-    #: The page below docs/, and its words without the targets of links.
-    page: str = "internals/faults.md"
+    #: The page's path from docs/, and its words without the targets of links.
+    page: str = "../tests/faults/timings.md"
     sentence: str
     #: The kinds of faults to which it applies. Empty if it needs no fault.
     faults: Collection[str] = ()
@@ -161,7 +161,7 @@ ERRORS = (
         **_LOST_CALL,
     ),
     ErrorExcuse(
-        page="reference/deploying.md",
+        page="guides/deploying.md",
         sentence="failed | its replicas crash, hang, or listen on another port | the old version "
         "stays; exit status 1",
         faults=[kinds.REPLICA, kinds.WORKER],
@@ -317,10 +317,11 @@ UNDELIVERED_RESULTS = Excuse(
     faults=[kinds.REPLICA],
 )
 #: `operations` accepts further runs of an idempotent operation.
-REPEATED_RUN = Excuse(sentence="No call runs twice unless it is idempotent")
+REPEATED_RUN = Excuse(page="guides/nodes.md", sentence="No call runs twice unless it is idempotent")
 #: `operations` accepts a failed job in place of its run. `errors` then checks why it has failed.
 LISTED_AS_LOST = Excuse(
-    sentence="Each accepted job runs, or is listed as `lost` because its replica vanished."
+    page="guides/nodes.md",
+    sentence="Each accepted job runs, or is listed as `lost` because its replica vanished.",
 )
 
 # `funker ls`. The faults' excuses last until `seconds` after the recovery.
@@ -334,6 +335,7 @@ CONTROLLER_WARNING = Excuse(
 )
 #: A function's status may show that it lacks replicas.
 MISSING_REPLICAS = Excuse(
+    page="guides/nodes.md",
     sentence="Eventually each function has all its replicas again.",
     faults=_STOPS_COMPONENTS,
     seconds=60.0,
