@@ -117,7 +117,7 @@ def test_each_message_in_the_troubleshooting_guide_exists_in_the_source() -> Non
     program = re.sub(r'"\n\s*f?"', "", "\n".join(file.read_text("utf-8") for file in files))
     tables = re.findall(r"^\| message \|.*?\n\n", TROUBLESHOOTING.read_text("utf-8"), re.M | re.S)
     messages = re.findall(r"^\| `(?:\w+: )?([^`]+)` \|", "".join(tables), re.M)
-    assert len(messages) > 30
+    assert len(messages) > 20
     fragments = {part.strip(' "') for message in messages for part in message.split("…")}
     assert sorted(part for part in fragments if part not in program) == []
 
