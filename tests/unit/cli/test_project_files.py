@@ -33,7 +33,7 @@ def _project(tmp_path, monkeypatch):
     Path("token").write_text("s3cret")
 
 
-@pytest.mark.parametrize("case", CONTENTS)
+@pytest.mark.parametrize("case", [case for case in CONTENTS if case != "empty"])  # that is refused
 def test_a_secret_file_is_stored_unchanged_whatever_it_contains(run_cli, fake_backend, case):
     Path("token").write_bytes(CONTENTS[case])
     code, _, err = run_cli("deploy")
