@@ -6,9 +6,10 @@ import math
 import signal
 import time
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Literal, NamedTuple
+from dataclasses import dataclass, field, replace
+from typing import TYPE_CHECKING, Literal, NamedTuple, Self
 
+from funker.protocol.conditions import WARNINGS, CauseKind, Condition, messages_of
 from funker.protocol.upstreams import HealthCheck, ReportedTraefik
 from funker.spec.access import Access, limited_http
 from funker.spec.adoption.record import AdoptionRecord
@@ -262,18 +263,8 @@ class DeployedFunction:
     updating: bool = False
     #: Whether a `stop-first` change has scaled it to zero, and has yet to undo that.
     is_stopped_for_update: bool = False
-    #: Problems with the function's settings.
-    warnings: tuple[str, ...] = ()
-    #: The backend's explanation for missing replicas, or else the warnings joined into one line.
-    problem: str = ""
-    #: The backend's explanation for replicas that exit before they are ready. Empty if none do.
-    failing: str = ""
-    #: Why no node could start a replica now. Empty if one could.
-    placement_problem: str = ""
-    #: Whether that problem is a volume's, so that calls needn't wait for a replica.
-    waits_for_volume: bool = False
-    #: Whether a volume could be lost while it has no replica. `warnings` says why.
-    has_unprotected_volume: bool = False
+    #: What the backend knows against it: conditions with a `CauseKind`.
+    conditions: tuple[Condition, ...] = ()
     #: The host names of the nodes that aren't the home of its volumes.
     nodes_without_data: tuple[str, ...] = ()
     #: Whether payload samples (the first bytes of inputs and results) are recorded by default.
@@ -337,9 +328,14 @@ class DeployedFunction:
         return max(0.0, (time.time() if now is None else now) - self.created)
 
     @property
-    def has_only_warnings(self) -> bool:
-        """Whether `problem` contains only the warnings about the settings."""
-        return self.problem == "; ".join(self.warnings)
+    def warnings(self) -> tuple[str, ...]:
+        return tuple(messages_of(self.conditions, *WARNINGS))
+
+    def has(self, kind: CauseKind) -> bool:
+        return any(condition.kind == kind for condition in self.conditions)
+
+    def with_conditions(self, *conditions: Condition) -> Self:
+        return replace(self, conditions=(*self.conditions, *conditions))
 
     def policies(self) -> dict[str, object]:
         """Return the scaling, call, trigger and isolation settings as JSON-serializable values."""

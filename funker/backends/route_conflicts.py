@@ -15,6 +15,7 @@ from dataclasses import replace
 
 from funker.backends.errors import AddressTaken
 from funker.backends.models import DeployedFunction
+from funker.protocol.conditions import causes
 from funker.spec.environments import PROJECT_LABEL, read
 from funker.spec.function import FunctionSettings
 from funker.spec.labels import read_http
@@ -108,6 +109,5 @@ def _without_address(
         owner.name, owner.labels
     ):
         return function  # copies of one function: intended by the project file, so no warning
-    warnings = (*function.warnings, f"{address} belongs to {owner.name}, which is older")
-    problem = "; ".join(warnings) if function.has_only_warnings else function.problem
-    return replace(function, warnings=warnings, problem=problem)
+    warning = f"{address} belongs to {owner.name}, which is older"
+    return function.with_conditions(*causes("advisory", warning))

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Literal, NamedTuple
 
+from funker.protocol.conditions import OBSTACLES, message_of, summary
 from funker.protocol.status import FunctionStatus
 from funker.telemetry.function_conditions import one_line, start_failure
 
@@ -48,8 +49,8 @@ def _is_ready(status: FunctionStatus) -> bool:
 def _not_ready(status: FunctionStatus, *, prefix: str = "") -> Pending:
     if failure := start_failure(status) or status.crash_loop:
         return Pending("failing", prefix + one_line(str(failure)))
-    if status.cannot_wake and not status.wanted:
-        return Pending("failing", prefix + one_line(status.cannot_wake))
+    if not status.wanted and (obstacle := message_of(status.conditions, *OBSTACLES)):
+        return Pending("failing", prefix + one_line(obstacle))
     default = "it is starting" if status.wanted else "it has no replicas"
-    reason = status.unready or status.health_problem or status.problem or default
+    reason = status.unready or status.health_problem or summary(status.conditions) or default
     return Pending("starting", prefix + one_line(reason))

@@ -24,9 +24,9 @@ from funker.jobs.queue.scheduling.selection import Selection
 from funker.jobs.queue.store import DueJob, Store
 from funker.jobs.queue.store_thread import StoreThread
 from funker.jobs.triggers.dispatcher import TriggeredJobs
+from funker.protocol.conditions import Condition
 from funker.protocol.errors import CallError, FunkerError
-from funker.protocol.status import HealthReport
-from funker.telemetry.disk_space import JOB_STORE, DiskSpace
+from funker.telemetry.disk_space import JOB_STORE_FULL, DiskSpace
 
 #: Interval between health reports to the router.
 REPORT_INTERVAL_S = 5.0
@@ -57,11 +57,11 @@ class StoreErrors:
         if self._last is not None and self._clock() > self._last[2] + CHECK_INTERVAL_S:
             self._last = None
 
-    def health_report(self) -> HealthReport | None:
+    def condition(self) -> Condition | None:
         if self._last is None:
             return None
         message, since, _ = self._last
-        return HealthReport("store", why=message, age_s=self._clock() - since)
+        return _store_failure(message, self._clock() - since)
 
 
 class DueJobs:
@@ -71,8 +71,8 @@ class DueJobs:
         # By function: the ID of the job at the head of the queue, and when it was first seen there.
         self._heads: Mapping[str, tuple[str, float]] = {}
 
-    def observe(self, due: Iterable[DueJob], running: int, now: float) -> list[HealthReport]:
-        """Return a report for each function with due jobs.
+    def observe(self, due: Iterable[DueJob], running: int, now: float) -> list[Condition]:
+        """Return a condition for each function with due jobs.
 
         `due` lists the jobs that could start, in queue order. `running` is the number in flight.
         """
@@ -82,9 +82,9 @@ class DueJobs:
             name: previous[name] if name in previous and previous[name][0] == id else (id, now)
             for name, id in heads.items()
         }
-        reason = f"{running} others run or wait" if running else ""
+        reason = f", because {running} others run or wait" if running else ""
         return [
-            HealthReport("due", name, reason, now - since)
+            Condition("bad", "due", f"Due jobs don't start{reason}", "", name, now - since)
             for name, (_, since) in self._heads.items()
         ]
 
@@ -104,8 +104,8 @@ class StoreDisk:
                 space = DiskSpace.from_statvfs(os.statvfs(self.file))
                 self._is_nearly_full = space.is_nearly_full(was_nearly_full=self._is_nearly_full)
 
-    def health_reports(self) -> list[HealthReport]:
-        return [HealthReport("disk", why=JOB_STORE)] if self._is_nearly_full else []
+    def conditions(self) -> list[Condition]:
+        return [JOB_STORE_FULL] if self._is_nearly_full else []
 
 
 class Watchdog:
@@ -118,35 +118,38 @@ class Watchdog:
         self._router = router
         self._due = DueJobs()
         #: The time and the findings of the last check.
-        self._last_check: tuple[float, list[HealthReport]] = (0.0, [])
+        self._last_check: tuple[float, list[Condition]] = (0.0, [])
         #: When the check in progress started, or None between checks.
         self._check_started_at: float | None = None
 
     async def report(self) -> None:
         while not self._router.is_closed:
             with contextlib.suppress(CallError):  # without a router, no client could read it anyway
-                reports = [*self._health_reports(), *self.disk.health_reports()]
-                await self._router.report_facts(reports)
+                reports = [*self._conditions(), *self.disk.conditions()]
+                await self._router.report_conditions(reports)
             await asyncio.sleep(REPORT_INTERVAL_S)
 
     async def report_startup_failure(self, error: FunkerError) -> None:
         """Report a startup failure. The next process will fail in the same way."""
         with contextlib.suppress(CallError, TimeoutError):
             async with asyncio.timeout(FINAL_REPORT_TIMEOUT_S):
-                await self._router.report_facts([HealthReport("start", why=error.message)])
+                message = f"the job service can't start: {error.message}"
+                failure = Condition("bad", "jobs", message, "see its log")
+                await self._router.report_conditions([failure])
 
     def is_store_healthy(self) -> bool:
-        return not any(report.kind == "store" for report in self._health_reports())
+        return not any(report.kind == "store" for report in self._conditions())
 
-    def _health_reports(self) -> list[HealthReport]:
+    def _conditions(self) -> list[Condition]:
         # The other findings depend on the store, so they are stale while it fails.
-        if (error := self.store_errors.health_report()) is not None:
+        if (error := self.store_errors.condition()) is not None:
             return [error]
         elapsed_s = time.monotonic() - (self._check_started_at or time.monotonic())
         if elapsed_s > CHECK_INTERVAL_S:
-            return [HealthReport("store", why="the job store is not responding", age_s=elapsed_s)]
+            return [_store_failure("the job store is not responding", elapsed_s)]
         if self._is_paused:  # overdue jobs and runs are expected
-            return [HealthReport("paused")]
+            hint = "check `funker jobs ls`, then run `funker up --resume`"
+            return [Condition("bad", "paused", "jobs and schedules are paused", hint)]
         checked_at, reports = self._last_check
         return [report.aged_by(time.monotonic() - checked_at) for report in reports]
 
@@ -155,7 +158,7 @@ class Watchdog:
     ) -> None:
         """Periodically probe the store, and check for overdue jobs and scheduled runs."""
 
-        def find(selection: Selection, store: Store) -> tuple[list[DueJob], list[HealthReport]]:
+        def find(selection: Selection, store: Store) -> tuple[list[DueJob], list[Condition]]:
             now = time.time()
             self.disk.check()
             store.set_metadata("looked", str(round(now)))  # only a write detects a full disk
@@ -171,3 +174,9 @@ class Watchdog:
                 self._last_check = now, [*self._due.observe(due, runner.running, now), *missed]
             self._check_started_at = None
             await asyncio.sleep(CHECK_INTERVAL_S)
+
+
+def _store_failure(reason: str, age_s: float) -> Condition:
+    message = f"jobs aren't stored, and don't run: {reason}"
+    hint = "check the disk or the database that stores the jobs"
+    return Condition("bad", "store", message, hint, age_s=age_s)

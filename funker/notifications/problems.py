@@ -14,15 +14,14 @@ from typing import NamedTuple
 
 from funker.admin.dashboard_api import FailedJobCounts, FailureCount
 from funker.names.environments import Environment, Environments
+from funker.protocol.conditions import Condition
 from funker.protocol.status import FunctionStatus, RouterStatus
 from funker.telemetry.controller_conditions import (
-    ControllerCondition,
     diagnose_controller,
     router_down,
 )
 from funker.telemetry.function_conditions import (
     DOWN_THRESHOLD_S,
-    Condition,
     diagnose_functions,
     one_line,
 )
@@ -151,7 +150,7 @@ def observe(status: Status) -> Observation:
     problems = []
     if status.engine_error:
         message = f"the reconciler can't reach the engine: {one_line(status.engine_error)}"
-        problems.append(_controller_problem(ControllerCondition("engine", message, "")))
+        problems.append(_controller_problem(Condition("bad", "engine", message)))
     router = status.router
     if router is None:
         problems.append(_controller_problem(router_down(status.router_error)))
@@ -162,7 +161,7 @@ def observe(status: Status) -> Observation:
     router = replace(router, gateway_age_s=gateway_age_s if status.has_gateway else None)
     problems += map(_controller_problem, diagnose_controller(router))
     functions = _monitored_functions(router)
-    conditions = status.conditions or diagnose_functions(functions, reports=router.facts)
+    conditions = status.conditions or diagnose_functions(functions, reports=router.conditions)
     for name, function in functions.items():
         problems += _function_problems(name, function, conditions.get(name, ()))
     if status.failed_jobs is not None:
@@ -194,8 +193,8 @@ def _responding(status: Status) -> Iterator[Source]:
         yield Source.SETTLED_ROUTER
     if is_current(router.snapshot_age_s):
         yield Source.RECONCILER
-    reported = {report.kind for report in router.facts}
-    if is_current(router.jobs_age_s) and "start" not in reported:
+    reported = {condition.kind for condition in router.conditions}
+    if is_current(router.jobs_age_s) and "jobs" not in reported:
         yield Source.JOB_SERVICE
         if status.failed_jobs is not None and "store" not in reported:
             yield Source.JOB_STORE
@@ -212,13 +211,13 @@ def _monitored_functions(router: RouterStatus) -> dict[str, FunctionStatus]:
     }
 
 
-def _controller_problem(condition: ControllerCondition) -> Problem:
+def _controller_problem(condition: Condition) -> Problem:
     subject = (
-        condition.says if condition.kind in ("node", "disk", "address", "certificates") else ""
+        condition.message if condition.kind in ("node", "disk", "address", "certificates") else ""
     )
     # A remedy is never truncated, because a part of a command may do something else.
-    remedy = f": {one_line(condition.remedy)}" if condition.remedy else ""
-    says = shortened(condition.says, max(MAX_TEXT_CHARS - len(remedy), MAX_TEXT_CHARS // 2))
+    remedy = f": {one_line(condition.hint)}" if condition.hint else ""
+    says = shortened(condition.message, max(MAX_TEXT_CHARS - len(remedy), MAX_TEXT_CHARS // 2))
     return Problem(ProblemKey("", condition.kind, subject), says + remedy)
 
 
@@ -227,10 +226,10 @@ def _function_problems(
 ) -> Iterator[Problem]:
     version = function.version or 0
     for condition in conditions:
-        text = shortened(f"{name}: {condition.says}")
+        text = shortened(f"{name}: {condition.message}")
         if condition.kind == "rollback":
             yield Problem(
-                ProblemKey(name, "rollback", condition.says[:_ROLLBACK_SUBJECT_CHARS]), text
+                ProblemKey(name, "rollback", condition.message[:_ROLLBACK_SUBJECT_CHARS]), text
             )
         elif condition.level == "bad" and condition.kind != "jobs":  # that count may be stale
             yield Problem(ProblemKey(name, condition.kind), text, condition.cause, version)

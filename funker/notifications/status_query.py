@@ -7,9 +7,9 @@ import contextlib
 from funker.admin import dashboard_api
 from funker.client.transport.base import BlockingTransport
 from funker.notifications.problems import Status, is_current
+from funker.protocol.conditions import Condition
 from funker.protocol.errors import FunkerError
 from funker.protocol.status import RouterStatus
-from funker.telemetry.function_conditions import Condition
 
 #: Timeout for each request to the job service.
 JOB_SERVICE_TIMEOUT_S = 5.0

@@ -4,6 +4,7 @@ messages          message types and their codec
 errors            the exception class of each error code
 hidden_errors     what anonymous callers learn of an error
 status            router and function status, as sent in replies to queries
+conditions        the one type for what is wrong with a function or the controller
 upstreams         what routers and gateways know about adopted web services
 call_record       the record of one call
 framing           length-prefix framing for the chunks of a streamed result

@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Literal
 
+from funker.protocol.conditions import message_of
+
 HOME_QUERY = "home"
 
 
@@ -16,10 +18,8 @@ def reply(
     report: Mapping[str, Any] | None, node: str, report_age_s: float | None
 ) -> dict[str, Any]:
     """Return the router's reply. `report` is the reconciler's latest one about the function."""
-    problem = ""
-    if report and report["waits_for_volume"]:
-        problem = report["problem"] or "its volume is unavailable"
-    elif report and node in report["nodes_without_data"]:
+    problem = message_of(report["conditions"], "volume") if report else ""
+    if report and not problem and node in report["nodes_without_data"]:
         problem = f"its data isn't on {node}"
     return {"problem": problem, "is_checked": bool(report and node), "report_age_s": report_age_s}
 

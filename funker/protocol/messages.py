@@ -702,7 +702,7 @@ class Query(Message, kind="QUERY"):
     #: the version `seen`.
     changes: bool = False
     #: With `controller`, from the job service: its health reports, as a JSON list of
-    #: `funker.protocol.status.HealthReport`. Empty in a plain query.
+    #: `funker.protocol.conditions.Condition`. Empty in a plain query.
     facts: str = ""
     #: With `controller`, from the job service: see `funker.telemetry.job_backlog`.
     backlog: str = ""

@@ -8,15 +8,16 @@ from collections.abc import Callable, Mapping, Sequence
 
 from funker.backup.scheduled import settings
 from funker.backup.scheduled.scheduler import BackupHost
+from funker.backup.scheduled.state import failure
+from funker.protocol.conditions import Condition
 from funker.protocol.errors import FunkerError
 from funker.protocol.pause import is_paused
-from funker.protocol.status import HealthReport
 
 log = logging.getLogger(__name__)
 
 
-def start(environ: Mapping[str, str], backend: BackupHost) -> Callable[[], Sequence[HealthReport]]:
-    """Start the thread, and return a function that returns its health reports."""
+def start(environ: Mapping[str, str], backend: BackupHost) -> Callable[[], Sequence[Condition]]:
+    """Start the thread, and return a function that returns its conditions."""
     if not environ.get(settings.DESTINATION):
         return lambda: ()
     if is_paused(environ):
@@ -30,10 +31,10 @@ def start(environ: Mapping[str, str], backend: BackupHost) -> Callable[[], Seque
         backups = settings.parse(environ)
     except FunkerError as error:  # functions must still scale
         log.error(error)
-        report = HealthReport("backup", why=f"backups can't be scheduled: {error.message}")
-        return lambda: [report]
+        condition = failure(f"backups can't be scheduled: {error.message}")
+        return lambda: [condition]
     if backups is None:
         return lambda: ()
     scheduler = Scheduler(backend, backups, login_name=environ.get(settings.LOGIN_FILE, ""))
     threading.Thread(target=scheduler.run, name="funker-backups", daemon=True).start()
-    return scheduler.health_reports
+    return scheduler.conditions

@@ -27,8 +27,8 @@ from funker.backends import open_fleet
 from funker.backends.errors import BackendError
 from funker.backends.interfaces.fleet import Fleet
 from funker.backends.models import DeployedFunction
+from funker.protocol.conditions import Condition
 from funker.protocol.errors import FunkerError
-from funker.protocol.status import HealthReport
 from funker.reconciler import backups, notifications
 from funker.reconciler.adopted.prometheus import Prometheus
 from funker.reconciler.api import fleet_function
@@ -91,7 +91,7 @@ class Reconciler:
         pending_functions: PendingFunctions = lambda: (),
         jobs_problem: JobsProblem = lambda: None,
         on_observed: Callable[[Sequence[DeployedFunction]], None] = lambda _: None,
-        backup_reports: Callable[[], Sequence[HealthReport]] = lambda: (),
+        backup_reports: Callable[[], Sequence[Condition]] = lambda: (),
         prometheus_url: str = "",
         on_unhealthy: Callable[[Sequence[str], float], None] = lambda *_: None,
         recover: Callable[[Sequence[DeployedFunction]], None] = lambda _: None,
@@ -229,7 +229,7 @@ class Reconciler:
             self._fleet_thread, self._fleet.nat_networks
         )
         self._planner.record_lost_nodes(self._fleet.lost_nodes(), time.monotonic())
-        self._planner.fleet_reports = self._fleet.health_reports()
+        self._planner.fleet_reports = self._fleet.conditions()
         await self._run_in(self._fleet_thread, self._recover, observed)
         await self._observe_adopted()
         self._planner.measurement = self._fleet.measurement()

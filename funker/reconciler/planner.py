@@ -25,13 +25,20 @@ from typing import Any
 from funker.backends.models import DeployedFunction, Holds, Measurement
 from funker.names.canaries import canary_of, function_of_canary
 from funker.names.environments import Environments
+from funker.protocol.conditions import (
+    OBSTACLES,
+    SHORTAGES,
+    WARNINGS,
+    Condition,
+    causes,
+    message_of,
+    messages_of,
+)
 from funker.protocol.errors import FunkerError
 from funker.protocol.hidden_errors import HIDE_ERRORS
 from funker.protocol.key_permissions import Key
 from funker.protocol.status import (
-    START_FAILURE_PREFIX,
     FunctionStatus,
-    HealthReport,
     RouterStatus,
     functions_from_json,
 )
@@ -105,8 +112,8 @@ class Planner:
         #: Why the job service can't run. None if it can.
         self.jobs_problem: FunkerError | None = None
         #: The backend's reports on missing images and on the registry's disk.
-        self.fleet_reports: Sequence[HealthReport] = ()
-        self.backup_reports: Sequence[HealthReport] = ()
+        self.fleet_reports: Sequence[Condition] = ()
+        self.backup_reports: Sequence[Condition] = ()
         #: The functions whose replicas are all unhealthy. Empty while the router is silent.
         self.unhealthy: Sequence[str] = ()
         self._key_grace_period = KeyGracePeriod()
@@ -205,9 +212,8 @@ class Planner:
             self._activate(name)
         for name, state in self._active.items():
             function_status = state.status = router.functions.get(name, FunctionStatus())
-            scaling_problem = self._autoscaler.problem(name) or self.adopted.problem(name)
-            scaling_problem = scaling_problem or self.adopted.blocker(name)
-            commands += state.log_problems(function_status, scaling_problem, now)
+            problems = messages_of(self._causes(name), "exiting", "missing", "scaling", *WARNINGS)
+            commands += state.log_problems([*problems, self.adopted.blocker(name)], now)
             if status and name not in self.adopted:
                 state.track_errors(function_status)
         if not status:
@@ -248,7 +254,12 @@ class Planner:
         """Whether the function has no replicas, and no decision about it depends on the time."""
         state = self._functions[name]
         function = state.function
-        if function.running or function.updating or function.failing or state.logged_problems:
+        if (
+            function.running
+            or function.updating
+            or function.has("exiting")
+            or state.logged_problems
+        ):
             return False
         if self.rollouts.is_in_progress(name) or function.old_replicas:
             return False
@@ -288,9 +299,7 @@ class Planner:
         else:
             body = {"base": base, "changes": self._active_entries(now, unix)}
             self._deactivate_sleeping(now)
-        problem = self.jobs_problem
-        body["jobs_problem"] = problem and {"message": problem.message, "hint": problem.hint}
-        body["facts"] = [report.to_json() for report in self._health_reports(now)]
+        body["conditions"] = [condition.to_json() for condition in self._conditions(now)]
         if self.traefiks:
             body["traefiks"] = [traefik._asdict() for traefik in self.traefiks]
         return json.dumps(body).encode()
@@ -343,8 +352,7 @@ class Planner:
             name: {
                 **_snapshot_entry(state.function, gets_share=self._gets_share(name)),
                 "wanted": self._autoscaler.desired_replicas(name),
-                **self._problem_fields(name, state),
-                "cannot_wake": state.function.placement_problem,
+                "conditions": [condition.to_json() for condition in self._causes(name)],
                 "hint": state.access_hint or state.regression_hint or self._autoscaler.hint(name),
                 **_rollout_entry(self.rollouts.records(name)),
                 "scaling": self._scaling_report(name, now, unix),
@@ -360,12 +368,12 @@ class Planner:
             report["sleep_problem"] = self.adopted.problem(name)
         return report and report | self.awake.report(name, unix)
 
-    def _problem_fields(self, name: str, state: _FunctionState) -> dict[str, Any]:
-        problem = state.problem or self._autoscaler.problem(name)
-        is_warning = state.has_only_warnings or not problem
-        if is_warning and (warning := self.adopted.problem(name)):
-            return {"problem": "; ".join(filter(None, (warning, problem))), "warned": True}
-        return {"problem": problem, "warned": state.has_only_warnings}
+    def _causes(self, name: str) -> Sequence[Condition]:
+        state = self._functions[name]
+        own = state.function.conditions
+        if name in self.adopted:
+            own = (*self.adopted.conditions(name), *(each for each in own if each.kind != "wake"))
+        return (*own, *state.last_start, *causes("scaling", self._autoscaler.problem(name)))
 
     def _gets_share(self, name: str) -> bool:
         return not self.rollouts.has_rejected_canary(function_of_canary(name))
@@ -378,14 +386,16 @@ class Planner:
         }
         self._autoscaler.restrict_to(self._active)
 
-    def _health_reports(self, now: float) -> Iterator[HealthReport]:
-        """Yield the router's health reports on backups, images, the job service and nodes."""
+    def _conditions(self, now: float) -> Iterator[Condition]:
+        """Yield the conditions of backups, images, the job service and nodes."""
         yield from self.backup_reports
         yield from self.fleet_reports
         if self.jobs_problem is not None:
-            yield HealthReport("start", why=self.jobs_problem.message, hint=self.jobs_problem.hint)
+            yield Condition("bad", "jobs", self.jobs_problem.message, self.jobs_problem.hint)
         for name, since in self._lost_nodes.items():
-            yield HealthReport("node", why=name, age_s=round(now - since, 1))
+            message = f"the node {name} is down, and its replicas don't count"
+            hint = f"bring it back. If it is lost for good: `docker node rm {name}`"
+            yield Condition("bad", "node", message, hint).aged_by(now - since)
 
     def on_repaired(self, name: str) -> list[Command]:
         """Record that the backend started missing replicas. Logged once per function."""
@@ -482,10 +492,10 @@ class _FunctionState:
         """Record an observation and log the changes. `skip_replicas` omits the replica count."""
         previous = self.function
         self.function = function
-        if function.running or function.waits_for_volume or function.image != previous.image:
+        if function.running or function.has("volume") or function.image != previous.image:
             self.start_error = ""
         elif function.wanted and not function.adopted:  # an adopted service has it in its record
-            self.start_error = "" if function.has_only_warnings else function.problem
+            self.start_error = message_of(function.conditions, *SHORTAGES)
         changes = []
         spec = function.spec
         if (spec.scale, function.pinned) != (previous.spec.scale, previous.pinned):
@@ -500,12 +510,10 @@ class _FunctionState:
             changes.append("its replicas can join the router now")
         return [LogMessage(f"{function.name}: {change}", function.name) for change in changes]
 
-    def log_problems(
-        self, status: FunctionStatus, scaling_problem: str, now: float
-    ) -> list[Command]:
+    def log_problems(self, reported: Iterable[str], now: float) -> list[Command]:
         """Log new problems, and log once when all problems are resolved."""
-        function = self.function
-        problems = [problem for problem in (function.problem, scaling_problem) if problem]
+        function, status = self.function, self.status
+        problems = [*filter(None, reported)]
         if not function.routed:
             problems.append("its replicas can't join the router: they lack its key or its network")
         if status.failing:
@@ -528,17 +536,11 @@ class _FunctionState:
         self.regression.update(version, status.calls, status.faults)
 
     @property
-    def problem(self) -> str:
-        """The function's problem, if any. A start failure persists after scaling to zero."""
-        if self.start_error and not self.function.wanted:
-            return f"{START_FAILURE_PREFIX}: {self.start_error}"
-        return self.function.problem
-
-    @property
-    def has_only_warnings(self) -> bool:
-        """Whether `problem` consists only of warnings."""
-        is_seen = self.problem == self.function.problem
-        return bool(self.function.warnings) and is_seen and self.function.has_only_warnings
+    def last_start(self) -> tuple[Condition, ...]:
+        """The failure of its last start, which persists after scaling to zero."""
+        if self.function.wanted or not self.start_error:
+            return ()
+        return causes("last_start", f"its last replica couldn't start: {self.start_error}")
 
     @property
     def access_hint(self) -> str:
@@ -594,7 +596,8 @@ def _snapshot_entry(function: DeployedFunction, *, gets_share: bool = True) -> d
     limit = function.spec.max_body
     weight = weight_of(function.labels) if gets_share else 0.0
     scale = function.spec.scale
-    wakes = weight and scale is not None and not (function.pinned or function.placement_problem)
+    is_blocked = function.pinned or message_of(function.conditions, *OBSTACLES)
+    wakes = weight and scale is not None and not is_blocked
     return {
         "names": list(function.names),
         "running": function.running,
@@ -604,8 +607,6 @@ def _snapshot_entry(function: DeployedFunction, *, gets_share: bool = True) -> d
         "version": version_number_of(function.labels),
         "updating": function.updating,
         "routed": function.routed,
-        "problem": function.problem,
-        **({"waits_for_volume": True} if function.waits_for_volume else {}),
         **(
             {"nodes_without_data": function.nodes_without_data}
             if function.nodes_without_data

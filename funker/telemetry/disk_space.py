@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple, Self
 
+from funker.protocol.conditions import Condition
+
 #: A disk is nearly full if less than this share of its bytes is free, and less than `LOW_BYTES`.
 LOW_SHARE = 0.10
 #: 10 % of a large disk is still a lot of space.
@@ -13,9 +15,19 @@ LOW_INODE_SHARE = 0.05
 #: The problem ends at this multiple of the thresholds, so that it doesn't flap.
 RECOVERY_FACTOR = 1.5
 
-#: The names of the monitored disks in health reports.
-JOB_STORE = "the job store"
-REGISTRY = "the registry"
+# These have no numbers, because a message becomes a metric's label.
+JOB_STORE_FULL = Condition(
+    "bad",
+    "disk",
+    "the disk of the job store is nearly full",
+    "free some space, or lower FUNKER_JOBS_KEEP_SIZE to keep fewer jobs",
+)
+REGISTRY_FULL = Condition(
+    "bad",
+    "disk",
+    "the disk of the registry is nearly full",
+    "free some space, or lower FUNKER_IMAGES_KEEP to keep fewer images",
+)
 
 
 class DiskSpace(NamedTuple):

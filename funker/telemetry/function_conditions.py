@@ -1,4 +1,4 @@
-"""Diagnoses the conditions of functions, for `funker ls` and the dashboard. Pure.
+"""Diagnoses the conditions of functions, for every place that shows them. Pure.
 
 Latency and errors propagate from a function to its callers. Slow and failing functions are
 therefore identified first, so that a caller's condition can name its root cause.
@@ -7,11 +7,20 @@ therefore identified first, so that a caller's condition can name its root cause
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
-from typing import Any, Literal, NamedTuple, Self
+from typing import get_args
 
-from funker.protocol.status import START_FAILURE_PREFIX, FunctionStatus, HealthReport
+from funker.protocol.conditions import (
+    OBSTACLES,
+    SHORTAGES,
+    WARNINGS,
+    Condition,
+    Level,
+    message_of,
+    messages_of,
+)
+from funker.protocol.status import FunctionStatus
 from funker.telemetry.latency_regression import (
     MIN_ERRORS,
     MIN_SAMPLES,
@@ -23,8 +32,7 @@ from funker.telemetry.latency_regression import (
 )
 from funker.telemetry.rollups import COLD_START_KEY
 
-#: Severities, worst first. `bad`: calls fail. `slow`: latency is high. `note`: informational.
-LEVELS = ("bad", "slow", "note")
+_LEVELS = get_args(Level)
 #: Queued calls are reported after waiting this long, which is about the time to start a replica.
 QUEUE_WAIT_THRESHOLD_S = 1.0
 #: A component or activity counts as down after this long. A controller restart takes up to 20 s.
@@ -38,6 +46,8 @@ UNUSED_THRESHOLD_S = 3600.0
 HISTORY_RETENTION_S = 7 * 86_400.0
 #: Kinds of conditions in which work has stopped entirely.
 OUTAGE_KINDS = ("start", "crash", "circle", "schedule", "due")
+#: Kinds of reported conditions that count only after `DOWN_THRESHOLD_S`, as a restart causes them.
+_DELAYED_KINDS = ("store", "registry", "address", "certificates", "node", "schedule", "due")
 #: Why calls are queued, by the autoscaler's `limit`.
 _QUEUE_REASONS = {
     "max": "because --max is {max}",
@@ -46,6 +56,8 @@ _QUEUE_REASONS = {
     "machine": "because the machine is at capacity",
 }
 _ADOPTED_QUEUE_REASONS = {**_QUEUE_REASONS, "max": "because funker.scale.max is {max}"}
+#: Stands for a function that the viewer may not see.
+_HIDDEN_CAUSE = "another function"
 #: What wakes a sleeping function, or an adopted service of each kind.
 _WAKERS = {
     "function": "The next call wakes it",
@@ -54,97 +66,18 @@ _WAKERS = {
     "companion": "It wakes with the services that need it",
 }
 
-Kind = Literal[
-    "start",
-    "crash",
-    "unhealthy",
-    "circle",  # a deadlock
-    "errors",
-    "refused",  # all responses have a status of 4xx
-    "denied",  # admission policies refuse most requests
-    "abandoned",  # most clients leave without a response
-    "steps",  # a workflow's steps fail
-    "schedule",
-    "blocked",  # an unfinished run holds up the schedule
-    "due",
-    "jobs",
-    "waiting",  # calls
-    "saturated",  # its replicas are too few, although no calls are queued
-    "unmeasured",  # its CPU use on a node is unknown
-    "backlog",  # due jobs
-    "held",  # jobs behind a concurrency key
-    "uncounted",  # the number of waiting jobs is unknown
-    "unpushed",  # a failed push has pinned it to one node
-    "slow",
-    "recovering",
-    "rollback",
-    "throttled",  # jobs wait for the job rate
-    "answers",  # jobs wait for a signal
-    "quiet",  # no calls
-    "warning",  # what limits an adopted service
-    "awake",  # what keeps it from sleeping
-    "incomplete",  # a project's deploy hasn't finished
-    "unknown",  # a component of the controller doesn't report
-    # For a function that has no ready replica, and no failure:
-    "stopped",
-    "asleep",
-    "starting",
-]
-
-
-class Condition(NamedTuple):
-    """One condition of a function. The field names and the values of `kind` appear in JSON."""
-
-    #: One of `LEVELS`.
-    level: str
-    kind: Kind
-    #: The status message.
-    says: str
-    #: The function that causes the condition. Empty if it is this function.
-    cause: str = ""
-    #: The version that introduced the condition. 0 if unknown.
-    since: int = 0
-    #: The current p50 latency.
-    median_ms: float | None = None
-    #: The baseline p50 latency.
-    was_ms: float | None = None
-    #: The Unix time that the message mentions in UTC. 0 if it mentions none.
-    at: float = 0.0
-
-    @property
-    def local_message(self) -> str:
-        """The status message, with its time converted to the local time zone."""
-        if not self.at:
-            return self.says
-        local_time = f"{datetime.fromtimestamp(self.at, UTC).astimezone():%H:%M}"
-        return re.sub(r"\d\d:\d\d UTC$", local_time, self.says)
-
-    def without_quote(self) -> Self:
-        """Return the condition without the error of a call, which may have been anybody's."""
-        has_quote = self.kind in ("errors", "denied")
-        return self._replace(says=self.says.partition(": ")[0]) if has_quote else self
-
-    @classmethod
-    def from_json(cls, fields: Mapping[str, Any]) -> Self:
-        return cls(**{name: fields[name] for name in cls._fields if name in fields})
-
-    def to_json(self) -> dict[str, Any]:
-        return self._asdict()
-
 
 def diagnose_functions(
     functions: Mapping[str, FunctionStatus],
     latencies: Mapping[str, Latency] = {},
     dead_jobs: Mapping[str, int] = {},
-    reports: Iterable[HealthReport] = (),
+    reports: Iterable[Condition] = (),
     awaiting: Mapping[str, int] = {},
 ) -> dict[str, list[Condition]]:
-    """Return the conditions of each function, worst first."""
-    reports = list(reports)
-    missing_images = {report.function: report.why for report in reports if report.kind == "image"}
-    unpushed = {report.function: report.why for report in reports if report.kind == "unpushed"}
-    blocked = {report.function: report.why for report in reports if report.kind == "blocked"}
-    reports = [report for report in reports if report.function and report.age_s >= DOWN_THRESHOLD_S]
+    """Return the conditions of each function, worst first. `reports` are those of the router."""
+    reported: dict[str, dict[str, Condition]] = {}
+    for report in confirmed(reports):  # each process of the job service reports the same
+        reported.setdefault(report.subject, {})[report.kind] = report
     failing = {
         name: state
         for name, state in functions.items()
@@ -156,17 +89,17 @@ def diagnose_functions(
     by_function = {}
     for name, state in functions.items():
         latency = latencies.get(name, UNKNOWN)
-        function_conditions = [
-            *_check_crash_loop(state),
-            *_check_start(state, missing_images.get(name, "")),
+        own = reported.get(name, {})
+        image = own.pop("image", None)
+        conditions = [
+            *_check_crash_loop(name, state),
+            *_check_start(state, image.message if image else ""),
             *_check_health(state),
             *_check_deadlock(name, state),
             *_check_errors(name, state, latency, failing),
             *_check_abandoned(state),
-            *_check_reports(report for report in reports if report.function == name),
+            *own.values(),
             *_check_failed_jobs(dead_jobs.get(name, 0)),
-            *_check_push(unpushed.get(name)),
-            *_check_blocked_schedule(blocked.get(name, "")),
             *_check_queue(state),
             *_check_usage(state),
             *(
@@ -175,22 +108,48 @@ def diagnose_functions(
                 else _check_latency(name, latency, slow)
             ),
         ]
-        function_conditions.sort(key=lambda condition: LEVELS.index(condition.level))
-        without_replicas = () if function_conditions else _check_no_replicas(state)
-        by_function[name] = [*function_conditions, *_check_admission(state), *without_replicas]
-        by_function[name] += _check_refusals(state)
-        by_function[name] += _check_steps(state)
-        by_function[name] += _check_job_rate(state)
-        by_function[name] += _check_kept_awake(state)
-        if state.adopted and state.warned and state.problem:
-            warning = one_line(state.problem)
-            by_function[name].append(Condition("note", "warning", f"Warning: {warning}"))
+        conditions.sort(key=lambda condition: _LEVELS.index(condition.level))
+        without_replicas = () if conditions else _check_no_replicas(state)
+        conditions += [*_check_admission(state), *without_replicas]
+        conditions += _check_refusals(state)
+        conditions += _check_steps(state)
+        conditions += _check_job_rate(state)
+        conditions += _check_kept_awake(state)
+        conditions += check_warnings(state.conditions, conditions)
         if state.rolled_back:
-            by_function[name].append(Condition("note", "rollback", one_line(state.rolled_back)))
+            conditions.append(Condition("note", "rollback", one_line(state.rolled_back)))
         if waiting_jobs := awaiting.get(name):
             jobs = _waiting(waiting_jobs, "job")
-            by_function[name].append(Condition("note", "answers", f"{jobs} for a signal"))
+            conditions.append(Condition("note", "answers", f"{jobs} for a signal"))
+        by_function[name] = [condition._replace(subject=name) for condition in conditions]
     return by_function
+
+
+def confirmed(reports: Iterable[Condition]) -> Iterator[Condition]:
+    """Yield the reported conditions that have lasted long enough, each with one line of text."""
+    for report in reports:
+        if report.kind not in _DELAYED_KINDS or report.age_s >= DOWN_THRESHOLD_S:
+            yield report._replace(message=one_line(report.message))
+
+
+def check_warnings(causes: Iterable[Condition], found: Sequence[Condition]) -> list[Condition]:
+    """Return one note with all causes, unless one of the `found` conditions is their effect."""
+    messages = messages_of(causes, *SHORTAGES, *WARNINGS)
+    if not messages or any(condition.kind in ("start", "crash") for condition in found):
+        return []
+    return [Condition("note", "warning", f"Warning: {'; '.join(map(one_line, messages))}")]
+
+
+def local_message(condition: Condition) -> str:
+    """Return the message, with its time in the local time zone."""
+    if not condition.at:
+        return condition.message
+    local_time = f"{datetime.fromtimestamp(condition.at, UTC).astimezone():%H:%M}"
+    return condition.message.removesuffix(_utc_time(condition.at)) + local_time
+
+
+def _utc_time(at: float) -> str:
+    return f"{datetime.fromtimestamp(at, UTC):%H:%M} UTC"
 
 
 def start_failure(state: FunctionStatus) -> str:
@@ -198,11 +157,12 @@ def start_failure(state: FunctionStatus) -> str:
     # An adopted service has no start timeout, so only waiting requests show that it takes too long.
     if state.unready and not state.replicas and (state.waiting_s or 0.0) >= DOWN_THRESHOLD_S:
         return f"its task isn't ready: {state.unready}"
-    problem = state.problem or ""
-    is_missing = state.wanted or problem.startswith(START_FAILURE_PREFIX)
     # With container isolation, a healthy function may have no replica between two calls.
-    starved = is_missing and not (state.running or state.replicas or state.warned)
-    return state.failing or (problem if starved else "")
+    if state.failing or state.running or state.replicas:
+        return state.failing or ""
+    if state.wanted:
+        return message_of(state.conditions, *SHORTAGES)
+    return message_of(state.conditions, "last_start")
 
 
 def one_line(text: str) -> str:
@@ -211,28 +171,27 @@ def one_line(text: str) -> str:
     return " ".join("".join(char if char.isprintable() else " " for char in line).split())
 
 
-def _check_crash_loop(state: FunctionStatus) -> Iterator[Condition]:
-    if state.crash_loop:  # no counts in the message, because it becomes a metric label
-        message = f"In a crash loop: the process {one_line(state.crash_loop.how)}"
-        yield Condition("bad", "crash", message)
+def _check_crash_loop(name: str, state: FunctionStatus) -> Iterator[Condition]:
+    if loop := state.crash_loop:  # no counts in the message, because it becomes a metric label
+        message = f"In a crash loop: the process {one_line(loop.how)}"
+        counts = f"{loop.crashes} times in a row, the last after {loop.uptime_s:.0f} s"
+        yield Condition("bad", "crash", message, f"{counts}. `funker logs {name}` shows each crash")
 
 
-def _check_start(state: FunctionStatus, place_without_image: str) -> Iterator[Condition]:
-    if place_without_image and not (state.running or state.replicas or is_stopped(state)):
-        message = f"Can't start: its image is gone from {one_line(place_without_image)}"
-        yield Condition("bad", "start", f"{message}. Deploy it again")
-    elif state.cannot_wake and state.wanted == 0 and (state.adopted or not is_stopped(state)):
-        yield Condition("bad", "start", f"Can't wake: {one_line(state.cannot_wake)}")
-    elif reason := start_failure(state):
+def _check_start(state: FunctionStatus, missing_image: str) -> Iterator[Condition]:
+    obstacle = one_line(message_of(state.conditions, *OBSTACLES))
+    if missing_image and not (state.running or state.replicas or is_stopped(state)):
+        yield Condition("bad", "start", f"Can't start: {missing_image}")
+    elif obstacle and state.wanted == 0 and (state.adopted or not is_stopped(state)):
+        yield Condition("bad", "start", f"Can't wake: {obstacle}")
+    elif reason := one_line(start_failure(state)):
         # For an adopted service, this names the last version that has served.
-        is_new = state.cannot_wake and reason not in state.cannot_wake
-        detail = f"; {one_line(state.cannot_wake or '')}" if is_new else ""
-        yield Condition("bad", "start", f"Can't start: {one_line(reason)}{detail}")
+        detail = f"; {obstacle}" if obstacle and reason not in obstacle else ""
+        yield Condition("bad", "start", f"Can't start: {reason}{detail}")
     elif _is_start_overdue(state):
         yield Condition("bad", "start", "No replica is ready, so calls get no response")
-    elif state.adopted and state.cannot_wake:  # it runs, but its version may never have served
-        reason = one_line(state.cannot_wake)
-        yield Condition("note", "warning", reason[:1].upper() + reason[1:])
+    elif state.adopted and obstacle:  # it runs, but its version may never have served
+        yield Condition("note", "warning", obstacle[:1].upper() + obstacle[1:])
 
 
 def _is_start_overdue(state: FunctionStatus) -> bool:
@@ -259,14 +218,35 @@ def _check_health(state: FunctionStatus) -> Iterator[Condition]:
 
 def _check_deadlock(name: str, state: FunctionStatus) -> Iterator[Condition]:
     others = [other for other in state.circle if other != name]
+    hint = (
+        "more replicas only postpone that. Let a function return without waiting, for example with "
+        "`funker.submit` instead of `funker.call`"
+    )
     if others:
-        names = f"{name} and {others[0]}"
-        if more := len(others) - 1:  # not named, because the client may lack permission to see them
-            names = f"{name}, {others[0]} and {more} more"
-        message = f"{names} wait for each other (deadlock)"
-        yield Condition("bad", "circle", message, cause=others[0])
+        more = len(others) - 1  # not named, because the client may lack permission to see them
+        message, redacted = (
+            f"{name}, {other} and {more} more wait for each other (deadlock)"
+            if more
+            else f"{name} and {other} wait for each other (deadlock)"
+            for other in (others[0], _HIDDEN_CAUSE)
+        )
+        yield Condition("bad", "circle", message, hint, cause=others[0], redacted=redacted)
     elif state.circle:
-        yield Condition("bad", "circle", f"{name} waits for itself (deadlock)")
+        yield Condition("bad", "circle", f"{name} waits for itself (deadlock)", hint)
+
+
+def _caused_by(cause: str, condition: Condition, suffix: str = "") -> Condition:
+    """Continue the message with the function that causes the condition, and with `suffix`."""
+    message, redacted = (
+        f"{condition.message} because of {name}{suffix}" for name in (cause, _HIDDEN_CAUSE)
+    )
+    return condition._replace(message=message, cause=cause, redacted=redacted)
+
+
+def _quoting(error: str, condition: Condition) -> Condition:
+    """Continue the message with the error of a call, which may have been anybody's."""
+    message = ": ".join(filter(None, (condition.message, one_line(error))))
+    return condition._replace(message=message, redacted=condition.message)
 
 
 def _check_errors(
@@ -277,25 +257,25 @@ def _check_errors(
     if not errors or start_failure(state):
         return
     error = one_line(state.recent.error)
-    reason = f": {error}" if error else ""
+    hint = f"`funker calls {name} --failed` lists them"
     if name not in failing:
         total = f"{calls} call{'' if calls == 1 else 's'}"
         if calls < MIN_SAMPLES:  # too few calls to diagnose, so only report the counts
-            yield Condition("note", "errors", f"{errors} of {total} failed{reason}")
+            yield _quoting(error, Condition("note", "errors", f"{errors} of {total} failed", hint))
         elif is_failing(errors, calls):
-            last = f"none of the last {state.recent.good}"
-            yield Condition("note", "errors", f"{errors} of {total} failed, but {last}{reason}")
+            message = f"{errors} of {total} failed, but none of the last {state.recent.good}"
+            yield _quoting(error, Condition("note", "errors", message, hint))
         return
     summary = "Every call fails"
     if errors < calls:
         summary = f"{max(1, 100 * errors // calls)} % fail"
     for other in latency.spent:
         if other in failing and other != name and _is_propagated(error, other, failing[other]):
-            yield Condition("bad", "errors", f"{summary} because of {other}", cause=other)
+            yield _caused_by(other, Condition("bad", "errors", summary, hint))
             return
     since = latency.failing_since
     when = f" since version {since}" if since else ""
-    yield Condition("bad", "errors", f"{summary}{when}{reason}", since=since)
+    yield _quoting(error, Condition("bad", "errors", f"{summary}{when}", hint, since=since))
 
 
 def _check_refusals(state: FunctionStatus) -> Iterator[Condition]:
@@ -310,8 +290,7 @@ def _check_admission(state: FunctionStatus) -> Iterator[Condition]:
     refused, calls = state.recent.refused, state.recent.calls
     if refused >= MIN_ERRORS and refused > calls:
         summary = f"Refused {refused} of {refused + calls} requests"
-        reason = f": {one_line(state.recent.refusal)}" if state.recent.refusal else ""
-        yield Condition("note", "denied", f"{summary}{reason}")
+        yield _quoting(state.recent.refusal, Condition("note", "denied", summary))
 
 
 def _check_abandoned(state: FunctionStatus) -> Iterator[Condition]:
@@ -341,31 +320,9 @@ def _is_propagated(error: str, callee: str, state: FunctionStatus) -> bool:
     return bool(is_named) or bool(callee_error and callee_error in error)
 
 
-def _check_reports(reports: Iterable[HealthReport]) -> Iterator[Condition]:
-    for kind, _, reason, *_ in reports:
-        if kind == "schedule":
-            message = f"Can't run its schedule: {reason}" if reason else "Has missed its schedule"
-            yield Condition("bad", "schedule", message)
-        elif kind == "due":
-            message = "Due jobs don't start"
-            yield Condition("bad", "due", f"{message}, because {reason}" if reason else message)
-
-
-def _check_blocked_schedule(reason: str) -> Iterator[Condition]:
-    if reason:
-        yield Condition("slow", "blocked", f"Its schedule {reason}")
-
-
 def _check_failed_jobs(dead: int) -> Iterator[Condition]:
     if dead:
         yield Condition("bad", "jobs", f"{dead} failed job{'' if dead == 1 else 's'}")
-
-
-def _check_push(node: str | None) -> Iterator[Condition]:
-    """`node` is None unless a failed push has pinned the function. It is empty if unknown."""
-    if node is not None:
-        message = f"Runs only on {one_line(node) or 'one node'}, because its push failed"
-        yield Condition("bad", "unpushed", f"{message}. Deploy it again")
 
 
 def _check_queue(state: FunctionStatus) -> Iterator[Condition]:
@@ -394,7 +351,9 @@ def _check_usage(state: FunctionStatus) -> Iterator[Condition]:
         yield Condition("slow", "saturated", f"Saturated: {state.saturation}")
     if state.cpu_target and state.unmeasured_nodes:
         nodes = one_line(", ".join(state.unmeasured_nodes))
-        yield Condition("slow", "unmeasured", f"CPU use unknown on {nodes}, so it counts as full")
+        message = f"CPU use unknown on {nodes}, so it counts as full"
+        reasons = (f"{node} isn't measured: {why}" for node, why in state.unmeasured_nodes.items())
+        yield Condition("slow", "unmeasured", message, "; ".join(reasons))
 
 
 def _check_job_rate(state: FunctionStatus) -> Iterator[Condition]:
@@ -442,15 +401,18 @@ def _recovered_at(
 
 def _check_recovery(latency: Latency, at: float) -> Iterator[Condition]:
     is_own = latency.recovered_at == at and not latency.is_slower
-    cause = "" if is_own else latency.bottleneck
-    reason = f"because of {cause}" if cause else f"in version {latency.slow_version}"
-    since = f"{datetime.fromtimestamp(at, UTC):%H:%M} UTC"
-    yield Condition(
-        "note", "recovering", f"Was slow {reason}. Recovering since {since}", cause, at=at
-    )
+    suffix = f". Recovering since {_utc_time(at)}"
+    if is_own:
+        message = f"Was slow in version {latency.slow_version}{suffix}"
+        yield Condition("note", "recovering", message, at=at)
+    else:
+        was_slow = Condition("note", "recovering", "Was slow", at=at)
+        yield _caused_by(latency.bottleneck, was_slow, suffix)
 
 
-def check_unused(state: FunctionStatus, last_at: float, now: float) -> Iterator[Condition]:
+def check_unused(
+    name: str, state: FunctionStatus, last_at: float, now: float
+) -> Iterator[Condition]:
     """Yield a condition if a function is unused. `last_at` is its last stored call's time, or 0."""
     if state.adopted and not (state.http and (last_at or state.last_call_s is not None)):
         return  # it may have been in use long before it was adopted, or without the gateway
@@ -462,16 +424,16 @@ def check_unused(state: FunctionStatus, last_at: float, now: float) -> Iterator[
     message = f"No calls for {hours} h" if hours < 48 else f"No calls for {hours // 24} days"
     if not last_at and state.last_call_s is None:
         message = "Never called" if idle_s < HISTORY_RETENTION_S else "No calls for a week or more"
-    yield Condition("note", "quiet", message)
+    yield Condition("note", "quiet", message, subject=name)
 
 
 def _check_latency(name: str, latency: Latency, slow: set[str]) -> Iterator[Condition]:
     bottleneck = latency.bottleneck
-    median_ms = latency.median_ms
-    baseline_ms = latency.baseline_ms
+    slower = Condition(
+        "slow", "slow", "Slow", median_ms=latency.median_ms, was_ms=latency.baseline_ms
+    )
     if bottleneck in slow and bottleneck != name and latency.is_slower is not False:
-        message = f"Slow because of {bottleneck}"
-        yield Condition("slow", "slow", message, bottleneck, 0, median_ms, baseline_ms)
+        yield _caused_by(bottleneck, slower)
     elif latency.is_slower:
         since = latency.slower_since
         when = f" since version {since}" if since else ""
@@ -479,8 +441,7 @@ def _check_latency(name: str, latency: Latency, slow: set[str]) -> Iterator[Cond
             QUEUE_KEY: ", because calls wait for a free replica",
             COLD_START_KEY: ", because calls wait for cold starts",
         }
-        message = f"Slow{when}{reasons.get(bottleneck, '')}"
-        yield Condition("slow", "slow", message, "", since, median_ms, baseline_ms)
+        yield slower._replace(message=f"Slow{when}{reasons.get(bottleneck, '')}", since=since)
 
 
 def is_stopped(state: FunctionStatus) -> bool:
@@ -493,8 +454,8 @@ def _check_kept_awake(state: FunctionStatus) -> Iterator[Condition]:
     if not (state.sleeps and state.wanted and state.scaling):
         return
     if until := state.scaling.get("held_until"):
-        end = f"{datetime.fromtimestamp(until, UTC):%H:%M} UTC"
-        yield Condition("note", "awake", f"Kept awake by `funker wake` until {end}", at=until)
+        message = f"Kept awake by `funker wake` until {_utc_time(until)}"
+        yield Condition("note", "awake", message, at=until)
     if hours := state.scaling.get("awake_hours"):
         yield Condition("note", "awake", f"In its awake hours: {hours}")
     idle_cores = state.scaling.get("idle_cores")

@@ -13,7 +13,8 @@ from funker.backends.swarm.storage import registry_health
 from funker.notifications import alerts, messages, problems, stored_state
 from funker.notifications.alerts import Change, ChangeKind, State
 from funker.notifications.problems import Status
-from funker.protocol.status import FunctionStatus, HealthReport, RecentCalls, RouterStatus
+from funker.protocol.status import FunctionStatus, RecentCalls, RouterStatus
+from tests.conditions import failure
 
 STEP_S = 15.0
 MINUTE, HOUR, DAY = 60.0, 3600.0, 86_400.0
@@ -45,7 +46,7 @@ COMPONENT_OUTAGES = {
 JOB_SERVICE_OUTAGES = {
     "job service": with_router(status(), jobs_age_s=99)._replace(failed_jobs=None),
     "job counts": status()._replace(failed_jobs=None),
-    "store": with_router(status(), facts=[HealthReport("store", why="full", age_s=5)]),
+    "store": with_router(status(), conditions=[failure("store", "full", age_s=5)]),
 }
 
 
@@ -271,12 +272,12 @@ def test_a_lost_node_and_what_ran_on_it_give_one_message_and_one_resolution(
     def outage() -> Status:
         age_s = simulation.now - lost_at
         back_s = age_s - 10 * MINUTE
-        facts = [HealthReport("node", why="n2", age_s=age_s)] if back_s < 0 else []
+        facts = [failure("node", "n2", age_s=age_s)] if back_s < 0 else []
         if back_s < 30:
-            facts.append(HealthReport("start", why="jobs wait for n2", hint="Wait."))
+            facts.append(failure("jobs", "jobs wait for n2", age_s=0.0))
         if back_s < 60:
-            facts.append(HealthReport("registry", why="n2 is down", age_s=age_s - registry_delay_s))
-        return with_router(status(), facts=facts if age_s >= 0 else [])
+            facts.append(failure("registry", "n2 is down", age_s=age_s - registry_delay_s))
+        return with_router(status(), conditions=facts if age_s >= 0 else [])
 
     simulation.run(HOUR, outage)
     assert [
@@ -288,9 +289,9 @@ def test_a_lost_node_and_what_ran_on_it_give_one_message_and_one_resolution(
 def test_a_node_that_has_long_been_down_doesn_t_make_brief_faults_fire(
     simulation: Simulation,
 ) -> None:
-    lost = [HealthReport("node", why="n2", age_s=HOUR)]
-    simulation.run(HOUR, with_router(status(), facts=lost))
-    simulation.run(45, with_router(status(tax=FAILING), facts=lost))
-    simulation.run(30, with_router(status(tax=FAILING, pay=FAILING), facts=lost))
-    simulation.run(HOUR, with_router(status(), facts=lost))
+    lost = [failure("node", "n2", age_s=HOUR)]
+    simulation.run(HOUR, with_router(status(), conditions=lost))
+    simulation.run(45, with_router(status(tax=FAILING), conditions=lost))
+    simulation.run(30, with_router(status(tax=FAILING, pay=FAILING), conditions=lost))
+    simulation.run(HOUR, with_router(status(), conditions=lost))
     assert (simulation.notified("tax"), simulation.notified("pay")) == ([BEGAN, ENDED], [])

@@ -16,6 +16,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from funker.backends.models import DeployedFunction
+from funker.protocol.conditions import causes
 from funker.protocol.errors import ProtocolError
 from funker.protocol.key_permissions import function_key
 from funker.protocol.messages import Ack, Bye, Call, Message, Ping, Query, Ready, Result, encode
@@ -245,7 +246,8 @@ def apply(controller: Controller, kind: str, argument) -> None:
         case "pin" if function is not None:
             controller.change(argument, pinned=not function.pinned)
         case "warn" if function is not None:
-            controller.change(argument, problem="" if function.problem else "no suitable node")
+            conditions = () if function.conditions else causes("missing", "no suitable node")
+            controller.change(argument, conditions=conditions)
 
 
 @settings(max_examples=case_count(400))
@@ -269,7 +271,7 @@ def test_incremental_snapshots_have_the_same_effect_as_full_ones(
 
 
 def as_gateways_use(status: RouterStatus) -> dict[str, list[object]]:
-    fields = (*REPORTED_FIELDS, "names", "policy", "replicas", "failing", "start_s")
+    fields = (*REPORTED_FIELDS, "conditions", "names", "policy", "replicas", "failing", "start_s")
     return {
         name: [getattr(function, field) for field in fields]
         for name, function in status.functions.items()

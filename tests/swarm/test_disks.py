@@ -26,7 +26,8 @@ from funker.backends.swarm.storage.monitor import StorageMonitor
 from funker.backends.swarm.temporary_service import MANUAL_BACKUP, SCHEDULED_BACKUP
 from funker.images.builder import Image
 from funker.images.registry import push
-from funker.protocol.status import HealthReport
+from funker.protocol.conditions import Condition
+from funker.telemetry.disk_space import REGISTRY_FULL
 from tests.cluster import Cluster
 from tests.command_line import FUNKER, Finished, Funker
 from tests.swarm.shared_lab import remove_image_names, retry
@@ -319,12 +320,12 @@ def test_a_full_registry_and_its_lost_images_are_reported(installation: Installa
     installation.remove_images("add")
     monitor = installation.monitor()
 
-    def leave_free(share: float) -> list[HealthReport]:
+    def leave_free(share: float) -> list[Condition]:
         installation.run_in("funker_registry", "python3", "-c", FILL_DISK, str(share))
         monitor.check_elsewhere()
-        return monitor.health_reports()
+        return monitor.conditions()
 
-    full = HealthReport("disk", why="the registry")
+    full = REGISTRY_FULL
     repository = "/var/lib/registry/docker/registry/v2/repositories/add"
     assert [leave_free(share) for share in (0.12, 0.05, 0.12, 0.0)] == [[], [full], [full], [full]]
     installation.run_in("funker_registry", "rm", "-r", repository)
@@ -334,7 +335,7 @@ def test_a_full_registry_and_its_lost_images_are_reported(installation: Installa
     until(lambda: gone in installation.ls(), "the reconciler's own check", within=400)
     assert "the disk of the registry is nearly full" in installation.ls()
 
-    assert leave_free(0.2) == [HealthReport("image", "add", "the registry")]
+    assert leave_free(0.2) == [missing_image("add", "the registry")]
     funker.ok("deploy", installation.sources / "add", *SLEEPS)
     assert funker.ok("call", "add").stdout == "1\n"
     installation.remove_images("add")
@@ -346,7 +347,7 @@ def test_a_full_registry_and_its_lost_images_are_reported(installation: Installa
         lambda: not installation.api.containers(filters={"name": r"funker_registry\."}), "its stop"
     )
     monitor.check_elsewhere()
-    assert monitor.health_reports() == [], "an unreachable registry says nothing about its images"
+    assert monitor.conditions() == [], "an unreachable registry says nothing about its images"
 
 
 def test_a_push_is_repeated_if_a_layer_that_it_has_skipped_is_gone(
@@ -421,11 +422,16 @@ def test_the_images_of_another_node_are_checked_while_it_is_up(
         monitor = installation.monitor()
         monitor.check_this_node()
         monitor.check_elsewhere()
-        assert monitor.health_reports() == [HealthReport("image", "lost", "node2")]
+        assert monitor.conditions() == [missing_image("lost", "node2")]
 
         two_nodes.lab("kill", "2")
         until(
             lambda: installation.api.inspect_node("node2")["Status"]["State"] == "down", "the loss"
         )
         monitor.check_elsewhere()
-        assert monitor.health_reports() == [HealthReport("image", "lost", "node2")]
+        assert monitor.conditions() == [missing_image("lost", "node2")]
+
+
+def missing_image(function: str, place: str) -> Condition:
+    message = f"its image is gone from {place}. Deploy it again"
+    return Condition("note", "image", message, subject=function)

@@ -27,6 +27,7 @@ from funker.backends.swarm.engine.docker_context import Endpoint
 from funker.backends.swarm.volumes.store import VOLUME_LABEL
 from funker.client.transport.base import invoke
 from funker.images import builder, controller_image, registry
+from funker.protocol.conditions import summary
 from funker.spec import FunctionSpec
 from funker.spec.versions import NO_DEPLOY_INFO
 from tests.image_names import local_image
@@ -193,7 +194,10 @@ def test_a_function_stays_with_its_volume_through_crashes_sleep_and_a_drain(
         assert swarm.functions()[0].warnings == ()
 
         set_availability("drain")  # which also stops the only reconciler
-        until(lambda: "node1, which is drained" in swarm.functions()[0].problem, "its stop")
+        until(
+            lambda: "node1, which is drained" in summary(swarm.functions()[0].conditions),
+            "its stop",
+        )
         set_availability("active")
         assert until(lambda: funker("call", "notes", env=cluster.env).stdout) == "node1 xxxx"
     finally:

@@ -12,9 +12,9 @@ from funker.backends.models import (
     Holds,
     Measurement,
 )
+from funker.protocol.conditions import Condition
 from funker.protocol.errors import FunkerError
 from funker.protocol.key_permissions import Key
-from funker.protocol.status import HealthReport
 from funker.spec.access import Exposure
 
 
@@ -42,7 +42,7 @@ class Fleet(Protocol):
     def nat_networks(self) -> list[str]:
         """Return the addresses and networks with which Docker replaces those of clients."""
 
-    def health_reports(self) -> list[HealthReport]:
+    def conditions(self) -> list[Condition]:
         """Return the known problems with images and their storage, without waiting for a check."""
 
     def keys(self) -> list[Key]:

@@ -19,8 +19,8 @@ from funker.backup.scheduled import state as states
 from funker.backup.scheduled.settings import BackupSettings
 from funker.backup.scheduled.state import State
 from funker.backup.scheduled.task import Backup, Request
+from funker.protocol.conditions import Condition
 from funker.protocol.errors import FunkerError
-from funker.protocol.status import HealthReport
 
 log = logging.getLogger(__name__)
 
@@ -42,7 +42,7 @@ class BackupHost(Protocol):
 
 
 class Scheduler:
-    """Makes backups when they are due. Only `health_reports` may be called by other threads."""
+    """Makes backups when they are due. Only `conditions` may be called by other threads."""
 
     def __init__(
         self,
@@ -61,10 +61,10 @@ class Scheduler:
         self._state: State | None = None
         self._load_error = ""
 
-    def health_reports(self) -> list[HealthReport]:
+    def conditions(self) -> list[Condition]:
         if (state := self._state) is not None:
-            return [*states.health_reports(state, self._schedule, self._clock())]
-        return [HealthReport("backup", why=self._load_error)] if self._load_error else []
+            return [*states.conditions(state, self._schedule, self._clock())]
+        return [states.failure(self._load_error)] if self._load_error else []
 
     def run(self) -> NoReturn:
         while True:

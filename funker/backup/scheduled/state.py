@@ -17,7 +17,7 @@ from pydantic import BaseModel, Field
 
 from funker.backup.scheduled.names import OWNER_PATTERN
 from funker.backup.scheduled.task import Backup, Protected
-from funker.protocol.status import HealthReport
+from funker.protocol.conditions import Condition
 from funker.spec.policies.schedule import Schedule
 
 #: Delay after an unsuccessful attempt. Doubles with each one, up to `MAX_RETRY_DELAY_S`.
@@ -104,15 +104,18 @@ def _with_problem(state: State, problem: str, now: float) -> State:
     return state.model_copy(update={"problem": problem, "problem_since": since})
 
 
-def health_reports(state: State, schedule: Schedule, now: float) -> Iterator[HealthReport]:
+def conditions(state: State, schedule: Schedule, now: float) -> Iterator[Condition]:
     if state.succeeded_at is not None:
-        yield HealthReport(
-            "last_backup", why="; ".join(state.omitted), age_s=_age_s(state.succeeded_at, now)
-        )
+        omitted = f"Not included: {'; '.join(state.omitted)}" if state.omitted else ""
+        yield Condition("note", "last_backup", omitted, age_s=_age_s(state.succeeded_at, now))
     if state.problem:
-        yield HealthReport("backup", why=state.problem, age_s=_age_s(state.problem_since, now))
+        yield failure(state.problem, _age_s(state.problem_since, now))
     elif (late_s := _age_s(due_at(state, schedule), now)) > OVERDUE_AFTER_S:
-        yield HealthReport("backup", why="the scheduled backup is overdue", age_s=late_s)
+        yield failure("the scheduled backup is overdue", late_s)
+
+
+def failure(message: str, age_s: float = 0.0) -> Condition:
+    return Condition("bad", "backup", message, "see the reconciler's log", age_s=age_s)
 
 
 def _age_s(since: float, now: float) -> float:

@@ -71,7 +71,7 @@ def _functions_to_rebuild(session: Session, *, only_outdated: bool) -> list[str]
     }
     # With neither a replica nor a local image, the version is unknown until the rebuild pulls it.
     unknown = without_replicas - backend.runtime_versions(without_replicas).keys()
-    names = sorted(unknown | {state.function.name for state in states if state.outdated})
+    names = sorted(unknown | {state.function.name for state in states if state.has("outdated")})
     if not names:
         output.note("no function is outdated")
     return names

@@ -5,23 +5,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from funker.cli.output import age
-from funker.cli.views.function_status import UNREACHABLE, LiveStatus
+from funker.cli.views.function_status import LiveStatus
+from funker.protocol.conditions import message_of
 from funker.spec.environments import EnvironmentLabel, read
 
 #: `funker ls` warns about environments that expire within this many seconds.
 EXPIRY_WARNING_S = 2 * 86_400
-#: The kinds of informational conditions with which a preview is neither `ok` nor `asleep`.
-_NOTABLE_KINDS = (
-    "errors",
-    "refused",
-    "denied",
-    "abandoned",
-    "steps",
-    "stopped",
-    "starting",
-    "unknown",
-    "uncounted",
-)
+#: The kinds of conditions that a preview's row doesn't repeat for each of its functions.
+_SUMMARIZED_KINDS = ("asleep", "quiet", "incomplete")
 
 
 def rows(all_states: Sequence[LiveStatus], now: float) -> list[dict[str, object]]:
@@ -33,17 +24,16 @@ def rows(all_states: Sequence[LiveStatus], now: float) -> list[dict[str, object]
             running = sum(function.running for function in functions)
             desired = sum(function.wanted for function in functions)
             notes = [
-                f"{state.function.name}: {condition.says}"
+                f"{state.function.name}: {condition.message}"
                 for state in states
                 for condition in state.conditions
-                if condition.level in ("bad", "slow") or condition.kind in _NOTABLE_KINDS
+                if condition.kind not in _SUMMARIZED_KINDS
             ]
-            if any(
-                condition.kind == "incomplete" for state in states for condition in state.conditions
-            ):
+            if any(state.has("incomplete") for state in states):
                 notes.append("incomplete")
-            if any(state.is_unreachable for state in states):
-                notes = [UNREACHABLE]
+            conditions = (condition for state in states for condition in state.conditions)
+            if unreachable := message_of(conditions, "unreachable"):
+                notes = [unreachable]
             notes = notes or ["ok" if desired else "asleep"]
             if environment.expires:
                 notes.append(f"expires in {age(max(environment.expires - now, 0))}")

@@ -45,14 +45,14 @@ async def visible_status(http: Request, what: str) -> tuple[RouterStatus, frozen
     router = http.app.state.router
     status = RouterStatus.from_json(await router.query(what, credential=credential(http)))
     has_policies = any(POLICIES in (function.http or {}) for function in status.functions.values())
-    if not (has_policies or any(report.function for report in status.facts)):
+    if not (has_policies or any(each.subject for each in status.conditions)):
         return status, frozenset()
     lists = await router.query(ALLOW_LISTS_QUERY, credential=credential(http))
     peer = http.client.host if http.client else ""
     hidden = refusing(lists or {}, http.app.state.admitter.known_address(peer, http.headers.raw))
     for name in hidden:
         status.functions.pop(name, None)
-    status.facts = [report for report in status.facts if report.function not in hidden]
+    status.conditions = [each for each in status.conditions if each.subject not in hidden]
     return status, hidden
 
 

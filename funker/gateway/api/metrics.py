@@ -12,7 +12,7 @@ import asyncio
 import os
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
-from itertools import accumulate
+from itertools import accumulate, chain
 from typing import Any
 
 from prometheus_client import CollectorRegistry, generate_latest
@@ -173,7 +173,7 @@ class RouterCollector(Collector):
 
     def _controller_metrics(self) -> Iterator[Metric]:
         status = self._status
-        yield self._conditions_gauge()
+        yield from self._condition_metrics()
         yield GaugeMetricFamily(
             "funker_router_uptime_seconds", "Time since the router started", value=status.uptime_s
         )
@@ -188,7 +188,7 @@ class RouterCollector(Collector):
                 "Time since the reconciler last listed the functions",
                 value=status.snapshot_age_s,
             )
-        for report in status.facts:
+        for report in status.conditions:
             if report.kind == "last_backup":
                 yield GaugeMetricFamily(
                     "funker_backup_age_seconds",
@@ -196,24 +196,25 @@ class RouterCollector(Collector):
                     value=report.age_s,
                 )
 
-    def _conditions_gauge(self) -> GaugeMetricFamily:
-        """Build `funker_problem`. Its messages contain no times, which would create new series."""
-        gauge = GaugeMetricFamily(
+    def _condition_metrics(self) -> Iterator[Metric]:
+        """The messages of `funker_problem` contain no times, which would create new series."""
+        problems = GaugeMetricFamily(
             "funker_problem",
             "1 for each controller component and each function that has stopped",
             labels=["kind", "function", "says"],
         )
-        for condition in diagnose_controller(self._status):
-            gauge.add_metric([condition.kind, "", condition.says], 1)
-        for function, conditions in diagnose_functions(
-            self._status.functions, reports=self._status.facts
-        ).items():
-            for function_condition in conditions:
-                if function_condition.kind in OUTAGE_KINDS:
-                    gauge.add_metric(
-                        [function_condition.kind, function, function_condition.says], 1
-                    )
-        return gauge
+        status = self._status
+        by_function = diagnose_functions(status.functions, reports=status.conditions)
+        conditions = [*diagnose_controller(status), *chain.from_iterable(by_function.values())]
+        for condition in conditions:
+            if not condition.subject or condition.kind in OUTAGE_KINDS:
+                problems.add_metric([condition.kind, condition.subject, condition.message], 1)
+        kinds = GaugeMetricFamily(
+            "funker_condition", "1 for each kind of condition", labels=["kind", "function", "level"]
+        )
+        for labels in dict.fromkeys((each.kind, each.subject, each.level) for each in conditions):
+            kinds.add_metric(labels, 1)
+        yield from (problems, kinds)
 
     def _openfaas_metrics(self) -> Iterator[Metric]:
         finished = CounterMetricFamily(

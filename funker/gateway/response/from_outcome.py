@@ -16,6 +16,7 @@ from funker.gateway.request.function_request import Request
 from funker.gateway.request.headers import hop_by_hop
 from funker.gateway.response import cors, html_pages, service_worker
 from funker.gateway.response.prefix_rewrite import rewrite_for_prefix
+from funker.protocol.conditions import OBSTACLES, SHORTAGES, message_of
 from funker.protocol.errors import CODES, BadRequest, ProtocolError, QueueFull
 from funker.protocol.key_permissions import ASYNC
 from funker.protocol.messages import Error, Part, Result
@@ -197,8 +198,7 @@ def _asleep_response(request: Request) -> Response:
     name = request.target.function
     status = request.function.status
     headers = [(b"cache-control", b"no-store")]
-    has_failed = status.failing or (status.problem and not status.warned)
-    if status.cannot_wake or has_failed:
+    if status.failing or message_of(status.conditions, *OBSTACLES, *SHORTAGES):
         # The reason is omitted because it may quote the app's output.
         return text_response(503, f"{name} can't start", headers)
     return text_response(200, f"{name} is asleep", headers)

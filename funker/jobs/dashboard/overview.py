@@ -19,11 +19,12 @@ from funker.jobs.db.database import BadStore
 from funker.jobs.queue.scheduling.rates import Throttles
 from funker.jobs.queue.store_thread import StoreThread
 from funker.names.environments import Environment, Environments
+from funker.protocol.conditions import Condition
 from funker.protocol.errors import QueueFull
 from funker.protocol.key_permissions import FLEET
 from funker.protocol.status import FunctionStatus, RouterStatus, WaitingJobs
 from funker.spec.access import Access
-from funker.telemetry.function_conditions import Condition, check_unused, diagnose_functions
+from funker.telemetry.function_conditions import check_unused, diagnose_functions
 from funker.telemetry.latency_regression import UNKNOWN, CallTotals, Latency
 from funker.telemetry.rollups import MINUTE_S, RECENT_MINUTES, Rollup, quantile_ms
 
@@ -88,11 +89,8 @@ class Snapshot(NamedTuple):
 
     def _redacted(self, name: str, condition: Condition, can_see: CanSee) -> dict[str, Any]:
         affects = [*filter(can_see, self.affected.get((name, condition.kind), ()))]
-        if not can_see(FLEET):
-            condition = condition.without_quote()
-        if condition.cause and not can_see(condition.cause):
-            message = condition.says.replace(condition.cause, "another function")
-            condition = condition._replace(cause="", says=message)
+        if condition.redacted and not can_see(condition.cause or FLEET):
+            condition = condition._replace(cause="", message=condition.redacted)
         fields = {name: value for name, value in condition.to_json().items() if value}
         return {**fields, "affects": affects}
 
@@ -191,14 +189,14 @@ class Overview:
             for name in with_jobs:
                 functions[name].waiting_jobs = waiting.get(name, WaitingJobs())
         conditions = diagnose_functions(
-            functions, latencies, self._failed_jobs, status.facts, self._awaiting_jobs
+            functions, latencies, self._failed_jobs, status.conditions, self._awaiting_jobs
         )
         if waiting is None:
             for name in with_jobs:
-                conditions[name].append(_UNCOUNTED)
+                conditions[name].append(_UNCOUNTED._replace(subject=name))
         for name, called_at in self._last_calls.items():
             if name in functions:
-                conditions[name] += check_unused(functions[name], called_at, now)
+                conditions[name] += check_unused(name, functions[name], called_at, now)
         affected: dict[tuple[str, str], list[str]] = {}
         for name, function_conditions in conditions.items():
             for condition in function_conditions:

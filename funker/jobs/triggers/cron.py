@@ -10,8 +10,8 @@ from typing import Any, NamedTuple
 from funker.jobs.queue.scheduling import schedule_runs
 from funker.jobs.queue.serialize import format_time
 from funker.jobs.queue.store import Job, NewJob, Store
+from funker.protocol.conditions import Condition
 from funker.protocol.key_permissions import CONTROL
-from funker.protocol.status import HealthReport
 from funker.spec import Triggers
 from funker.spec.policies.schedule import Schedule
 
@@ -108,8 +108,8 @@ def _count_skipped(store: Store, name: str, triggers: Triggers, last: int, now: 
 
 def missed_runs(
     store: Store, functions: Mapping[str, Triggers], stopped: Container[str], now: float
-) -> Iterator[HealthReport]:
-    """Yield a report for each schedule that is late, or is blocked.
+) -> Iterator[Condition]:
+    """Yield a condition for each schedule that is late, or is blocked.
 
     A run that is only waiting for the previous run to finish isn't late.
     """
@@ -122,13 +122,15 @@ def missed_runs(
         is_running = bool(schedule_runs.unfinished(store, name))
         late = due_runs(triggers, last=last, now=now - LATE_AFTER_S, is_running=is_running)
         if is_running and name in stopped:
-            yield HealthReport("schedule", name, f"{name} is stopped", now - last)
+            message = f"Can't run its schedule: {name} is stopped"
+            hint = f"`funker scale {name}=1` starts it"
+            yield Condition("bad", "schedule", message, hint, name, now - last)
         elif late:
-            yield HealthReport("schedule", name, "", now - late[0])
+            yield Condition("bad", "schedule", "Has missed its schedule", "", name, now - late[0])
         elif blocker := _blocker(store, name, triggers, last, now):
             skipped, _ = _skipped(store, name)
-            reason = f"is blocked by the run {blocker[:12]} ({skipped} skipped)"
-            yield HealthReport("blocked", name, reason, now - last)
+            message = f"Its schedule is blocked by the run {blocker[:12]} ({skipped} skipped)"
+            yield Condition("slow", "blocked", message, "", name, now - last)
 
 
 def describe_schedules(

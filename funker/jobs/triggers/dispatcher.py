@@ -35,9 +35,10 @@ from funker.jobs.triggers.cron import (
 from funker.jobs.triggers.events import read_event, subscribers
 from funker.names.canaries import canary_of
 from funker.names.environments import Environment, Environments
+from funker.protocol.conditions import Condition
 from funker.protocol.errors import CallError, FunkerError, RouterUnavailable
 from funker.protocol.messages import Call
-from funker.protocol.status import FunctionStatus, HealthReport, RouterStatus
+from funker.protocol.status import FunctionStatus, RouterStatus
 from funker.spec import SpecError, Triggers
 from funker.telemetry.admission import POLICIES
 
@@ -238,7 +239,7 @@ class TriggeredJobs:
             lambda store: describe_schedules(store, functions, time.time())
         )
 
-    def missed(self, store: Store, now: float) -> list[HealthReport]:
+    def missed(self, store: Store, now: float) -> list[Condition]:
         """Return a health report for each schedule that is late or blocked."""
         return [*missed_runs(store, self._functions, self._runner.stopped, now)]
 

@@ -125,25 +125,28 @@ class Routes:
         elif self.unjudged_since or not self.is_verdict_current:
             yield Floor(min(current, 1), "Traefik's routes are being checked")
 
-    def problems(self, service: AdoptedService) -> Iterator[str]:
+    def problems(self, service: AdoptedService) -> Iterator[tuple[str, str]]:
+        """Yield the topic and the message of each."""
         if service.is_withdrawn or not self.is_verified:
             return
         is_routed = self.lead_to_gateway(service)
         is_refused = self.is_verdict_current and self.verdict.kind != CLEARED
         if is_refused and not service.traefik_setup:
             if service.settings.may_sleep or not is_routed:
-                yield f"it stays awake: {self.verdict.problem}"
+                yield "awake", f"it stays awake: {self.verdict.problem}"
         elif not is_routed and self.unconnected and len(service.traefiks) > 1:
             name, _, setup = self.unconnected
-            yield (
+            message = (
                 f"it stays awake: {name} may route to it, but hasn't loaded its routes from the "
                 f"gateway. {setup or _DEFAULT_SETUP.replace('SERVICE', name)}"
             )
+            yield "awake", message
         elif not is_routed:
-            yield (
+            message = (
                 "Traefik hasn't loaded its routes from the gateway: it stays awake, and outdated "
                 f"routes get 404. {service.traefik_setup or _DEFAULT_SETUP}"
             )
+            yield "routes", message
 
     def bypass_problem(self, service: AdoptedService) -> str:
         """Return why Traefik may be leading requests around the admission policies now, or ""."""

@@ -32,6 +32,7 @@ from funker.backends.models import (
     InspectedContainer,
     Rollback,
 )
+from funker.protocol.conditions import SHORTAGES, Condition, causes, message_of
 from funker.protocol.status import FunctionStatus, RouterStatus
 from funker.protocol.upstreams import TRAEFIK_DISCOVERY_S, ProbeResult
 from funker.reconciler.adopted import new_version
@@ -95,8 +96,8 @@ class _State:
     retry_at: float = -math.inf
     #: The reported problem.
     problem: str = ""
-    #: The current problem without its details, and when it began.
-    problem_kind: str = ""
+    #: The topic of the current problem, whose message may change, and when it began.
+    problem_topic: str = ""
     problem_since: float = 0.0
     #: What the router was last told about waking it.
     reported: tuple[object, ...] = ()
@@ -195,13 +196,14 @@ class Supervisor:
         changed = []
         for name, state in self._states.items():
             bypass = state.routes.bypass_problem(state.service)
-            problem = "; ".join(filter(None, (bypass, next(self._problems(state, now), ""))))
-            if (kind := problem.partition(":")[0]) != state.problem_kind:
-                state.problem_kind = kind
+            topic, message = next(self._problems(state, now), ("", ""))
+            problem = "; ".join(filter(None, (bypass, message)))
+            if (topic := "bypass" if bypass else topic) != state.problem_topic:
+                state.problem_topic = topic
                 state.problem_since = now
             is_lasting = now >= state.problem_since + REPORT_AFTER_S
             state.problem = problem if is_lasting else state.data.problem
-            reported = (state.problem, self._cannot_wake(state), state.routes.verdict.kind)
+            reported = (state.problem, self._wake_obstacle(state), state.routes.verdict.kind)
             if reported != state.reported:
                 state.reported = reported
                 changed.append(name)
@@ -247,9 +249,11 @@ class Supervisor:
         if service.has_finished or any(max(0.0, age_s) >= min_age_s for age_s in ages_s):
             state.replacements = 0
             state.record = state.record._replace(start_failure="")
-        elif function.wanted and not (function.placement_problem or state.is_unproven):
-            is_missing = not (function.running or function.has_only_warnings)
-            failure = function.problem if is_missing else state.starts.failure(service, self._unix)
+        elif function.wanted and not (function.has("wake") or state.is_unproven):
+            if function.running:
+                failure = state.starts.failure(service, self._unix)
+            else:
+                failure = message_of(function.conditions, *SHORTAGES)
             state.record = state.record._replace(
                 start_failure=failure or state.record.start_failure
             )
@@ -258,6 +262,11 @@ class Supervisor:
 
     def problem(self, name: str) -> str:
         return self._states[name].problem if name in self._states else ""
+
+    def conditions(self, name: str) -> tuple[Condition, ...]:
+        """Return what limits the service. Its `wake` takes the place of the backend's."""
+        state = self._states[name]
+        return (*causes("advisory", state.problem), *causes("wake", self._wake_obstacle(state)))
 
     def blocker(self, name: str) -> str:
         """Return why the service may not start or get requests, for the sake of data, or ""."""
@@ -272,11 +281,11 @@ class Supervisor:
         blocked = next(filter(self.blocker, service.settings.companions), "")
         return blocked and f"it needs {blocked}, which could start without its data"
 
-    def _cannot_wake(self, state: _State) -> str:
+    def _wake_obstacle(self, state: _State) -> str:
         """Return why a request would find no working task, or ""."""
         if not state.is_woken_by_funker:
             return ""
-        if problem := self.blocker(state.name) or state.function.placement_problem:
+        if problem := self.blocker(state.name) or message_of(state.function.conditions, "wake"):
             return problem
         if self.is_stale:
             return "the reconciler can't reach the engine"
@@ -288,7 +297,8 @@ class Supervisor:
             companion = self._states[name]
             if not (companion.is_woken_by_funker or companion.function.wanted):
                 return f"it needs {name}, which is stopped. Start it with `funker scale {name}=1`"
-            problem = companion.function.placement_problem or self._cannot_wake(companion)
+            no_node = message_of(companion.function.conditions, "wake")
+            problem = no_node or self._wake_obstacle(companion)
             if problem and not companion.function.running:
                 return f"it needs {name}, and {problem}"
         return ""
@@ -307,7 +317,6 @@ class Supervisor:
         ages_s = (self._unix - task.state_since for task in service.tasks if task.is_running)
         return {
             "adopted": service.summary(),
-            "cannot_wake": self._cannot_wake(state),
             "rolled_back": state.record.rolled_back,
             **upstream_field(
                 service,
@@ -320,34 +329,36 @@ class Supervisor:
             ),
         }
 
-    def _problems(self, state: _State, now: float) -> Iterator[str]:
+    def _problems(self, state: _State, now: float) -> Iterator[tuple[str, str]]:
+        """Yield the topic and the message of each, the most important first."""
         settings = state.service.settings
         policy = state.function.spec.scale
         if state.waking_since is not None and (missing := self._missing_companion(state)):
-            yield f"it waits for {missing}, which isn't running"
+            yield "companion", f"it waits for {missing}, which isn't running"
         if state.status.unready:
-            yield f"a task is running, but isn't ready: {state.status.unready}"
+            yield "unready", f"a task is running, but isn't ready: {state.status.unready}"
         if error := state.service.owner_error:
-            yield f"its owner's last change or rollback is incomplete: {error}"
+            yield "owner", f"its owner's last change or rollback is incomplete: {error}"
         if self._unix < state.service.version.restarting_since + RESTARTS_REPORTED_S:
-            yield "its replicas keep restarting. See `docker service ps` for the cause"
+            yield "restarts", "its replicas keep restarting. See `docker service ps` for the cause"
         if state.action_error and now < state.retry_at + REPORT_AFTER_S:
-            yield f"the engine refuses a request about it: {state.action_error}"
+            yield "engine", f"the engine refuses a request about it: {state.action_error}"
         if state.data.problem:
-            yield state.data.problem
+            yield "awake", state.data.problem
         if policy is not None and not policy.min and state.volume_problem:
-            yield f"it stays awake: {state.volume_problem}"
+            yield "awake", f"it stays awake: {state.volume_problem}"
         # A companion is meant to run for as long as the services that need it.
         if settings.may_sleep and settings.kind != "companion":
             for name in filter(self._is_awake, self._dependents[state.name]):
                 if not self._states[name].service.settings.may_sleep:
-                    yield (
+                    message = (
                         f"it stays awake: {name} needs it, and never sleeps. Let {name} connect "
                         f"through the proxy instead, and remove its label {NEEDS}"
                     )
+                    yield "awake", message
         metric = policy and settings.metric
         if metric and (problem := self._reading(metric.query, now).problem):
-            yield f"its query has no complete value, so it doesn't scale down: {problem}"
+            yield "query", f"its query has no complete value, so it doesn't scale down: {problem}"
         is_stopped = policy is None and not state.function.wanted
         if is_stopped or (policy is not None and policy.min and settings.has_own_signal):
             return

@@ -19,6 +19,7 @@ from funker.deploy import app_rollback, pending_deploys, rollback, rollback_spec
 from funker.deploy.database_guard import require_saved
 from funker.images.runtime import program_version
 from funker.names.canaries import canary_of
+from funker.protocol.conditions import summary
 from funker.protocol.errors import FunctionNotFound
 from funker.reconciler.api.background_deploys import (
     BackgroundDeploy,
@@ -275,7 +276,7 @@ def describe_function(
         "read_only": function.read_only,
         "public": spec.public,
         "http": function.http.to_json(),
-        "problem": function.problem or (deploy.problem if deploy else ""),
+        "problem": summary(function.conditions) or (deploy.problem if deploy else ""),
     }
 
 

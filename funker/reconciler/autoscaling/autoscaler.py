@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from funker.backends.models import DeployedFunction
+from funker.protocol.conditions import message_of
 from funker.protocol.defaults import DEFAULT_SHARED_SLOTS
 from funker.protocol.status import FunctionStatus
 from funker.reconciler.autoscaling.recommender import (
@@ -311,7 +312,12 @@ class _ScaleState:
             self.stopping_until = 0.0
         # A replica that is stopping proves nothing about a version that has just been deployed.
         has_new_replica = is_serving and now >= self.stopping_until
-        if has_new_replica or status.failing or self.function.failing or not self.applied_replicas:
+        if (
+            has_new_replica
+            or status.failing
+            or self.function.has("exiting")
+            or not self.applied_replicas
+        ):
             self.first_replica_deadline = 0.0
         self.status = status
         self.status_at = now
@@ -350,10 +356,10 @@ class _ScaleState:
             adopted=function.adopted is not None,
             has_local_data=function.has_local_data,
             calls=function.spec.calls,
-            failing=is_stalled and bool(status.failing or function.failing),
+            failing=is_stalled and bool(status.failing or function.has("exiting")),
             # An adopted service's own restart policy has the delay between attempts.
             exiting=is_stalled
-            and bool(function.failing)
+            and function.has("exiting")
             and not (status.failing or function.adopted),
             updating=function.updating or self.status_at < self.first_replica_deadline,
             awaits_replacement=status.awaits_replacement,
@@ -366,9 +372,8 @@ class _ScaleState:
 
     def _start_problem(self) -> str:
         function = self.function
-        if function.running >= function.wanted or function.failing or function.has_only_warnings:
-            return ""
-        return function.problem
+        is_short = function.running < function.wanted
+        return message_of(function.conditions, "missing") if is_short else ""
 
     def decide(self, capacity: int, now: float) -> None:
         policy = self.function.spec.scale

@@ -36,7 +36,7 @@ class KeepAwake:
 
     def observe(self, function: DeployedFunction) -> None:
         self._functions[function.name] = function
-        if function.spec.awake_hours or function.has_unprotected_volume:
+        if function.spec.awake_hours or function.has("unprotected"):
             self._may_have_floor.add(function.name)
         else:
             self._may_have_floor.discard(function.name)
@@ -71,7 +71,7 @@ class KeepAwake:
     def _floor(self, name: str, unix: float) -> Floor:
         function = self._functions[name]
         if not (fields := self.report(name, unix)):
-            must_stay = function.has_unprotected_volume and function.wanted
+            must_stay = function.has("unprotected") and function.wanted
             return Floor(1, "its volumes aren't safe during sleep") if must_stay else NO_FLOOR
         replicas = function.adopted.settings.awake_replicas if function.adopted else 1
         if until := fields.get("held_until"):

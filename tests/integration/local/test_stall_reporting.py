@@ -115,7 +115,7 @@ def test_the_schedule_of_a_stopped_function_is_reported(monitor: Monitor) -> Non
     machine.funker.ok("scale", "add=0")
     message = "Can't run its schedule: add is stopped"
     until(lambda: message in monitor.ls(), "the warning")
-    assert "`funker scale add=1` starts one" in monitor.ls()
+    assert "`funker scale add=1` starts it" in monitor.ls()
     assert f'function="add",kind="schedule",says="{message}"' in monitor.metrics()
     machine.funker.ok("scale", "add=1")
     until(lambda: message not in monitor.ls(), "the end")

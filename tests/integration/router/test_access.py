@@ -24,7 +24,8 @@ from funker.protocol.messages import (
     Ready,
     Result,
 )
-from funker.protocol.status import HealthReport, RouterStatus
+from funker.protocol.status import RouterStatus
+from tests.conditions import failure
 from tests.integration.router.router_process import ROUNDING_S, key_file
 
 ID, OTHER_ID = "1d" * 16, "0d" * 16
@@ -360,8 +361,8 @@ def test_only_the_job_service_sends_health_reports_and_a_key_sees_those_of_its_f
     router, key_owners
 ):
     shop, all = key_owners("shop", call=["add"]), key_owners("all", call=["*"])
-    health_reports = [HealthReport("due", name, age_s=40.0) for name in ("add", "mail")]
-    health_reports.append(HealthReport("store", why="the disk is full", age_s=40.0))
+    health_reports = [failure("due", subject=name) for name in ("add", "mail")]
+    health_reports.append(failure("store"))
     reports_json = json.dumps([report.to_json() for report in health_reports])
     for liar in (all, router.connect()):
         liar.send(Query(number=1, what="controller", facts=reports_json))
@@ -377,7 +378,7 @@ def test_only_the_job_service_sends_health_reports_and_a_key_sees_those_of_its_f
     def seen(peer):
         status = RouterStatus.from_json(peer.query("status"))
         assert status.jobs_age_s <= time.monotonic() - started + ROUNDING_S
-        return [(report.kind, report.function) for report in status.facts if report.age_s >= 40]
+        return [(report.kind, report.subject) for report in status.conditions if report.age_s >= 40]
 
     assert seen(shop) == [("due", "add")]
     assert seen(all) == [("due", "add"), ("due", "mail"), ("store", "")]

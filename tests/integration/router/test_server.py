@@ -39,6 +39,7 @@ from funker.protocol.messages import (
     Snapshot,
 )
 from funker.router.server import MIN_DEMAND_INTERVAL_S
+from tests.conditions import reported
 from tests.integration.conftest import call_while_signalling
 from tests.integration.router.router_process import ROUNDING_S, WORK, RouterProcess, key_file
 from tests.waiting import SHORT_TIMEOUT_S, until
@@ -656,7 +657,7 @@ def test_a_snapshot_sets_aliases_and_its_reply_has_the_status(router, threads):
         "running": 2,
         "image": "shop/work:1",
         "routed": True,
-        "problem": "slow",
+        **reported(missing="slow"),
     }
     other = {"names": ["works"], "from": "a newer reconciler"}
     started = time.monotonic()
@@ -774,9 +775,7 @@ def test_calls_of_an_unrouted_function_get_an_error(router):
     caller.attach()
     waiting = caller.send_call("shop_work")
     router.wait_for_status("shop_work", queued=1)
-    router.send_catalogue(
-        shop_work={"names": ["work"], "wanted": 1, "routed": False, "problem": "no key"}
-    )
+    router.send_catalogue(shop_work={"names": ["work"], "wanted": 1, "routed": False})
     later = caller.send_call("work")
     for id in (waiting, later):
         error = caller.receive(Error)

@@ -7,6 +7,7 @@ import pytest
 from funker.backends.errors import AddressTaken
 from funker.backends.models import DeployedFunction
 from funker.backends.route_conflicts import require_free_address, with_owners
+from funker.protocol.conditions import summary
 from funker.spec import FunctionSpec
 from funker.spec.environments import PROJECT_LABEL, EnvironmentLabel
 from tests.deployed import deployed
@@ -69,7 +70,7 @@ def test_of_two_functions_with_the_same_address_the_older_keeps_it() -> None:
     assert other.http.http_host == "o.test"
     assert late.http.to_json() == {"public": True}
     assert late.warnings == (f"{HOST} belongs to shop, which is older",)
-    assert late.problem == late.warnings[0]
+    assert summary(late.conditions) == late.warnings[0]
 
 
 def test_a_function_shares_its_address_with_its_copies_in_environments() -> None:

@@ -93,8 +93,8 @@ class Controller:
         return [round((name.created - NOON) / HOUR, 1) for name in archives]
 
     def problems(self) -> list[str]:
-        status = RouterStatus(facts=self.scheduler.health_reports())
-        return [condition.says for condition in diagnose_controller(status)]
+        status = RouterStatus(conditions=self.scheduler.conditions())
+        return [condition.message for condition in diagnose_controller(status)]
 
 
 @pytest.fixture
@@ -209,13 +209,13 @@ def test_the_last_archive_with_a_volume_stays_while_later_ones_lack_it(
     controller.restart()
     controller.run(5 * DAY)
     assert controller.archive_hours() == [15, 87, 111, 135]
-    reports = {report.kind: report.why for report in controller.scheduler.health_reports()}
+    reports = {report.kind: report.message for report in controller.scheduler.conditions()}
     lacks = "the last backup lacks data: its node is down"
-    assert reports == {"last_backup": "a path", "backup": lacks}
+    assert reports == {"last_backup": "Not included: a path", "backup": lacks}
     has(whole)
     controller.run(DAY)
     assert controller.archive_hours() == [111, 135, 159]
-    assert [report.kind for report in controller.scheduler.health_reports()] == ["last_backup"]
+    assert [report.kind for report in controller.scheduler.conditions()] == ["last_backup"]
 
 
 @pytest.mark.parametrize("is_listed", [True, False], ids=["volume", "local job store"])

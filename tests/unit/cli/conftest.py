@@ -7,6 +7,7 @@ from collections.abc import Callable
 
 import pytest
 
+from funker import __version__
 from funker.backends.models import LogLine
 from funker.cli import main, session
 from tests.unit.cli.fake_backend import FakeBackend, ScriptedController
@@ -42,7 +43,8 @@ def set_status(fake_backend, monkeypatch):
     def set_status(functions=None, *, records=(), **status_fields) -> None:
         status = functions
         if not isinstance(functions, Exception):
-            status = {"epoch": "e", "uptime_s": 99.0, "functions": functions or {}} | status_fields
+            status = {"epoch": "e", "release": __version__, "uptime_s": 99.0}
+            status |= {"functions": functions or {}} | status_fields
         controller = ScriptedController(status, records)
         monkeypatch.setattr(fake_backend, "controller", lambda: contextlib.nullcontext(controller))
 

@@ -418,11 +418,14 @@ class EmptyJobService:
         if b'"claim_preview_name"' in (call.body or b""):
             response = {"is_free": True}
         if call.function == DASHBOARD_FUNCTION:
-            functions = RouterStatus.from_json(self.query("status")).functions
-            states = Snapshot(functions=functions, conditions=diagnose_functions(functions))
-            response = {"functions": [states.describe(name, lambda _: True) for name in functions]}
+            response = {"functions": self.summaries()}
         content_type, body = encode_value(response)
         return Result(id=call.id, content_type=content_type, body=body)
+
+    def summaries(self) -> list[dict[str, Any]]:
+        functions = RouterStatus.from_json(self.query("status")).functions
+        states = Snapshot(functions=functions, conditions=diagnose_functions(functions))
+        return [states.describe(name, lambda _: True) for name in functions]
 
 
 class FakeRouter(EmptyJobService):
@@ -492,7 +495,13 @@ class FakeRouter(EmptyJobService):
             deployed.name: self._status(deployed) for deployed in self._backend.functions()
         }
         functions |= self.status
-        return {"epoch": "e", "uptime_s": 1.0, "snapshot_age_s": 0.0, "functions": functions}
+        return {
+            "epoch": "e",
+            "release": __version__,
+            "uptime_s": 1.0,
+            "snapshot_age_s": 0.0,
+            "functions": functions,
+        }
 
     def _status(self, function: DeployedFunction) -> dict[str, Any]:
         calls = self.query("calls", function=function.name)
@@ -506,7 +515,6 @@ class FakeRouter(EmptyJobService):
             "image": function.image,
             "version": version_number_of(function.labels),
             "routed": True,
-            "problem": "",
             "failing": None,
             "free": function.running - len(running),
             "busy": len(running),

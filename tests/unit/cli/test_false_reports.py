@@ -17,10 +17,10 @@ from funker.deploy.canary_watch import _progress_line
 from funker.deploy.deployer import Deployer
 from funker.deploy.replacement import StartedCanary
 from funker.names.canaries import canary_of
+from funker.protocol.conditions import Condition
 from funker.protocol.key_permissions import JOBS, Key
 from funker.protocol.status import FunctionStatus
 from funker.spec.canary import as_canary
-from funker.telemetry.function_conditions import Condition
 from tests.journeys.drained_commands import REFUSING, WARNING, WORKING
 from tests.unit.cli.fake_backend import ID, EmptyJobService
 
@@ -67,6 +67,7 @@ def test_an_interrupt_or_a_broken_connection_is_no_success(
         (SERVING, {}, True, "ok"),
         (SERVING, {}, False, "unknown: the job service isn't responding"),
         (SERVING, {"snapshot_age_s": 31.0}, True, "unknown: the reconciler isn't responding"),
+        (SERVING, {"release": ""}, True, "unknown: the controller has another release"),
         (ASLEEP, {}, True, "Asleep. The next call wakes it"),
         (ASLEEP, {"snapshot_age_s": 31.0}, True, "unknown: the reconciler isn't responding"),
     ],
@@ -92,7 +93,10 @@ def test_the_status_is_unknown_on_a_drained_node(run_cli, set_status):
     ("fields", "expected"),
     [
         ({}, "ok"),
-        ({"is_unreachable": True}, "unreachable: no router"),
+        (
+            {"conditions": [Condition("bad", "unreachable", "unreachable: no router")]},
+            "unreachable: no router",
+        ),
         ({"conditions": [Condition("note", "errors", "2 of 2 failed")]}, ": 2 of 2 failed"),
         ({"conditions": [Condition("note", "stopped", "Stopped")]}, ": Stopped"),
         ({"conditions": [Condition("note", "starting", "Starting")]}, ": Starting"),

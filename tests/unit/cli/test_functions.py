@@ -9,6 +9,7 @@ import pytest
 from funker.backends.errors import NameTaken
 from funker.cli.commands import functions, rebuild
 from funker.images import runtime
+from tests.conditions import reported
 from tests.unit.cli.fake_backend import BACKEND_LINE
 
 
@@ -120,7 +121,7 @@ def test_ls_marks_what_needs_attention_and_warns_once(run_cli, set_status):
             },
             "echo": {
                 "routed": False,
-                "problem": "its grace is short",
+                **reported(advisory="its grace is short"),
                 "replicas": [],
             },
         }
@@ -131,7 +132,7 @@ def test_ls_marks_what_needs_attention_and_warns_once(run_cli, set_status):
     assert "Can't start: ModuleNotFoundError: No module named" in add
     assert len(add) == 100
     assert add.endswith("…")
-    assert echo.endswith("   called directly")
+    assert echo.endswith("   called directly; Warning: its grace is short")
     assert err.splitlines() == [
         BACKEND_LINE.strip(),
         "warning: echo: its grace is short",
@@ -169,7 +170,7 @@ def test_ls_and_inspect_report_a_crash_loop_and_a_rollback(run_cli, set_status, 
     loop = {"crashes": 3, "how": "was killed by SIGSEGV", "uptime_s": 5.0}
     set_status({"add": {"crash_loop": loop, "rolled_back": "Rolled back from version 2 to 1: why"}})
     _, _, err = run_cli(*words)
-    assert "add: crash loop: the process was killed by SIGSEGV after 5 s, 3 times in a row" in err
+    assert "loop: the process was killed by SIGSEGV; 3 times in a row, the last after 5 s" in err
     assert "add: Rolled back from version 2 to 1: why" in err
 
 
@@ -231,7 +232,15 @@ def test_inspect_includes_the_router_s_live_state(run_cli, running_backend):
 def test_inspect_warns_of_what_is_wrong(run_cli, set_status, monkeypatch):
     monkeypatch.setattr(runtime, "current_version", lambda *_: "new")
     replica = {"replica": "r", "version": "old", "protocol": 1}
-    set_status({"add": {"failing": "no module x\nmore", "problem": "short", "replicas": [replica]}})
+    set_status(
+        {
+            "add": {
+                "failing": "no module x\nmore",
+                **reported(advisory="short"),
+                "replicas": [replica],
+            }
+        }
+    )
     code, out, err = run_cli("inspect", "add")
     assert code == 0
     assert err.splitlines() == [

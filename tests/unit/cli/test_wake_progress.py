@@ -3,6 +3,7 @@
 import pytest
 
 from funker.cli.wake_progress import pending
+from funker.protocol.conditions import causes
 from funker.protocol.status import FunctionStatus
 
 RUNNING = {"wanted": 1, "running": 1, "routed": True, "scaling": {"held_until": 1e9}}
@@ -26,7 +27,10 @@ COMPANION = {"adopted": {"kind": "companion"}}
         (RUNNING | {"busy": 1, "draining": 1}, ("starting", "it is starting")),
         (READY | {"unhealthy": 1, "health_problem": "status 500"}, ("starting", "status 500")),
         (RUNNING | {"failing": "ImportError"}, ("failing", "ImportError")),
-        (RUNNING | {"running": 0, "problem": "no suitable node"}, ("failing", "no suitable node")),
+        (
+            RUNNING | {"running": 0, "conditions": causes("missing", "no node")},
+            ("failing", "no node"),
+        ),
         (READY | WEB, None),
         (RUNNING | WEB | {"unready": "connection refused"}, ("starting", "connection refused")),
         (RUNNING | COMPANION, None),

@@ -4,21 +4,23 @@ import inspect
 import json
 import re
 from dataclasses import replace
+from typing import get_args
 
 import pytest
 
 from funker.backends.swarm.control_plane.job_store import diagnosis
 from funker.notifications.problems import MAX_TEXT_CHARS, Status, observe
+from funker.protocol.conditions import Condition, ControllerKind, causes
 from funker.protocol.status import (
     CrashLoop,
     FunctionStatus,
-    HealthReport,
     RecentCalls,
     RouterStatus,
 )
 from funker.reconciler.planner import Planner
-from funker.telemetry import controller_conditions, disk_space, function_conditions
+from funker.telemetry import disk_space, function_conditions
 from funker.telemetry.latency_regression import Latency
+from tests.conditions import failure
 from tests.unit.backends.swarm.fake_swarm import NODES
 
 #: One caller has passed a bad argument. No message may take that for its cause.
@@ -30,15 +32,11 @@ LATEST = {"count": 1, "last_at": 5.0, "latest": {"id": "4f" * 16, "error": "OSEr
 def controller(*reports, functions=(), **fields):
     functions = {"pay": WORKING, **dict(functions)}
     fields = {"uptime_s": 999, "gateway_age_s": 1, **fields}
-    return Status(RouterStatus(functions=functions, facts=[*reports], **fields))
+    return Status(RouterStatus(functions=functions, conditions=[*reports], **fields))
 
 
 def pay(*reports, **fields):
     return controller(*reports, functions={"pay": replace(WORKING, **fields)})
-
-
-def report(kind, why="", function=""):
-    return HealthReport(kind, function, why, age_s=60)
 
 
 def jobs(**counts):
@@ -52,21 +50,26 @@ CASES = [
     ("", "reconciler", controller(snapshot_age_s=99), "the reconciler isn't responding"),
     ("", "gateway", controller(gateway_age_s=99), "the gateway isn't responding"),
     ("", "jobs", controller(jobs_age_s=99), "the job service isn't responding"),
-    ("", "jobs", controller(report("start", "bad URL"), jobs_age_s=99), "can't start: bad URL"),
-    ("", "store", controller(report("store", "disk I/O error")), "don't run: disk I/O error"),
-    ("", "backup", controller(report("backup", "HTTP status 403")), "HTTP status 403"),
-    ("", "paused", controller(report("paused")), "jobs and schedules are paused"),
-    ("", "node", controller(report("node", "n2")), "the node n2 is down"),
-    ("", "disk", controller(report("disk", disk_space.JOB_STORE)), disk_space.JOB_STORE),
-    ("", "disk", controller(report("disk", disk_space.REGISTRY)), disk_space.REGISTRY),
-    ("", "registry", controller(report("registry", "its node n1 is down")), "its node n1 is down"),
-    ("", "pull", controller(report("pull", "n2, n3")), "can't be pulled on n2, n3"),
-    ("", "address", controller(report("address", "the address on n2 is down")), "on n2 is down"),
-    ("", "certificates", controller(report("certificates", "not copied to n2")), "copied to n2"),
+    ("", "jobs", controller(failure("jobs", "bad URL"), jobs_age_s=99), "bad URL: repair it"),
+    ("", "disk", controller(disk_space.JOB_STORE_FULL), "the disk of the job store"),
+    ("", "disk", controller(disk_space.REGISTRY_FULL), "the disk of the registry"),
+    *(
+        ("", kind, controller(failure(kind, "the reason")), "the reason: repair it")
+        for kind in (
+            "store",
+            "backup",
+            "paused",
+            "node",
+            "registry",
+            "pull",
+            "address",
+            "certificates",
+        )
+    ),
     ("", "unauthorized", jobs(unauthorized={"pay": LATEST}), f"Job {'4f' * 16}: OSError"),
     ("pay", "start", pay(failing="ImportError: stripe"), "Can't start: ImportError: stripe"),
-    ("pay", "start", pay(running=0, problem="no suitable node"), "Can't start: no suitable node"),
-    ("pay", "start", pay(report("image", "n3", "pay"), running=0), "its image is gone from n3"),
+    ("pay", "start", pay(running=0, conditions=causes("missing", "no node")), "start: no node"),
+    ("pay", "start", pay(failure("image", "it is gone", "pay"), running=0), "start: it is gone"),
     ("pay", "start", pay(unready="refused", waiting_s=99), "its task isn't ready: refused"),
     ("pay", "crash", pay(crash_loop=CrashLoop(how="exited with status 3")), "exited with status 3"),
     ("pay", "unhealthy", pay(unhealthy=1, health_problem="/up hangs"), "Unhealthy: /up hangs"),
@@ -77,13 +80,13 @@ CASES = [
         pay(recent=RecentCalls(calls=200, errors=50, error="KeyError: 'card'")),
         "25 % fail: KeyError: 'card'",
     ),
-    ("pay", "schedule", pay(report("schedule", "", "pay")), "Has missed its schedule"),
-    ("pay", "schedule", pay(report("schedule", "pay is stopped", "pay")), ": pay is stopped"),
-    ("pay", "due", pay(report("due", "9 others run or wait", "pay")), "because 9 others run"),
+    *(
+        ("pay", kind, pay(failure(kind, "the reason", "pay")), "pay: the reason")
+        for kind in ("schedule", "due", "unpushed")
+    ),
     ("pay", "jobs", jobs(failed={"pay": LATEST}), f"1 failed job. Job {'4f' * 16}: OSError: no"),
     ("pay", "jobs", jobs(failed={"pay": LATEST | {"count": 3}}), "3 failed jobs. The latest is 4f"),
     ("pay", "jobs", jobs(failed={"pay": {"count": 1, "last_at": 5.0}}), "1 failed job"),
-    ("pay", "unpushed", pay(report("unpushed", "n1", "pay")), "Runs only on n1"),
     ("pay", "rollback", pay(rolled_back="Rolled back from 3 to 2"), "Rolled back from 3 to 2"),
 ]
 
@@ -101,10 +104,8 @@ def test_the_table_has_each_kind_of_condition_that_is_reported():
     of_functions = re.findall(
         r'Condition\(\s*"bad",\s*"(\w+)"', inspect.getsource(function_conditions)
     )
-    of_controller = re.findall(
-        r'ControllerCondition\(\s*"(\w+)"', inspect.getsource(controller_conditions)
-    )
-    assert {"crash", "node"} < {*of_functions, *of_controller}
+    of_controller = {*get_args(ControllerKind)} - {"last_backup"}
+    assert "crash" in of_functions
     kinds = {(bool(function), kind) for function, kind, _, _ in CASES}
     assert {(True, kind) for kind in of_functions} <= kinds
     assert {(False, kind) for kind in of_controller} <= kinds
@@ -131,12 +132,12 @@ def test_a_callee_is_the_cause_only_if_the_error_comes_from_it(error, expected):
 
 
 def test_a_long_reason_doesn_t_truncate_the_remedy():
-    name = "node-" * 30
-    (problem,) = observe(controller(report("node", name))).problems
-    assert problem.text.endswith(f"`docker node rm {name}`")
-    (problem,) = observe(controller(report("store", "x" * 999))).problems
+    hint = f"`docker node rm {'node-' * 30}`"
+    (problem,) = observe(controller(failure("node", "x" * 200)._replace(hint=hint))).problems
+    assert problem.text.endswith(hint)
+    (problem,) = observe(controller(failure("store", "x" * 999))).problems
     assert len(problem.text) == MAX_TEXT_CHARS
-    assert problem.text.endswith("…: check the disk or the database that stores the jobs")
+    assert problem.text.endswith("…: repair it")
 
 
 def test_failed_jobs_that_weren_t_counted_aren_t_resolved():
@@ -150,7 +151,7 @@ def test_a_job_service_on_a_lost_node_gets_the_advice_of_ls_and_not_that_of_a_lo
     planner = Planner()
     jobs = {"TaskTemplate": {"Placement": {"Constraints": ["node.labels.funker.jobs==here"]}}}
     planner.jobs_problem = error = diagnosis.diagnose({"Spec": jobs}, [], [lost], now=0)
-    reports = map(HealthReport.from_json, json.loads(planner.snapshot(0.0, 0.0))["facts"])
+    reports = map(Condition.from_json, json.loads(planner.snapshot(0.0, 0.0))["conditions"])
     (problem,) = observe(controller(*reports, jobs_age_s=99)).problems
     assert problem.text == f"{error.message}: {error.hint}"
     assert "`funker up --new-jobs`" in problem.text

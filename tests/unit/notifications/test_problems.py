@@ -8,8 +8,9 @@ from funker.names.environments import Environment
 from funker.notifications import messages, stored_state
 from funker.notifications.alerts import Change, ChangeKind
 from funker.notifications.problems import MAX_TEXT_CHARS, Status, observe
-from funker.protocol.status import FunctionStatus, HealthReport, RouterStatus
-from funker.telemetry.function_conditions import Condition
+from funker.protocol.conditions import Condition, causes
+from funker.protocol.status import FunctionStatus, RouterStatus
+from tests.conditions import failure
 
 RUNNING = FunctionStatus(wanted=1, running=1)
 
@@ -21,8 +22,10 @@ def lines(status: Status) -> list[str]:
 
 
 def test_the_controller_and_causes_come_first() -> None:
-    nodes = [HealthReport("node", why=name, age_s=60) for name in ("n2", "n3")]
-    router = RouterStatus(functions=dict.fromkeys(("add", "order", "pay"), RUNNING), facts=nodes)
+    nodes = [failure("node", f"the node {name} is down") for name in ("n2", "n3")]
+    router = RouterStatus(
+        functions=dict.fromkeys(("add", "order", "pay"), RUNNING), conditions=nodes
+    )
     conditions = {
         "add": [Condition("bad", "crash", "In a crash loop"), Condition("slow", "slow", "Slow")],
         "order": [Condition("bad", "errors", "Every call fails because of pay", cause="pay")],
@@ -98,6 +101,9 @@ def test_a_damaged_or_later_state_is_refused(content: bytes) -> None:
 )
 def test_an_adopted_service_s_failure_is_a_problem_but_its_warning_isn_t(is_warning, expected):
     service = FunctionStatus(
-        wanted=1, running=0, problem="no node", warned=is_warning, adopted={"kind": "companion"}
+        wanted=1,
+        running=0,
+        conditions=causes("advisory" if is_warning else "missing", "no node"),
+        adopted={"kind": "companion"},
     )
     assert lines(Status(RouterStatus(functions={"shop_db": service}))) == expected

@@ -36,7 +36,7 @@ def test_unknown_fields_are_ignored_and_missing_ones_get_defaults() -> None:
 def test_fields_without_a_report_are_left_out() -> None:
     without_report = FunctionStatus().to_json()
     assert without_report["waiting_s"] is None
-    reported = {"names", "wanted", "running", "image", "routed", "problem", "hint", "policy"}
+    reported = {"names", "wanted", "running", "image", "routed", "conditions", "hint", "policy"}
     assert not without_report.keys() & reported
     assert ADD.to_json()["policy"]["retries"] == 3
 

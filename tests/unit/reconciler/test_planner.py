@@ -10,6 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from funker.backends.models import DeployedFunction
+from funker.protocol.conditions import Condition, causes
 from funker.protocol.key_permissions import Key
 from funker.reconciler.commands import Command, LogMessage, RepairReplicas
 from funker.reconciler.planner import (
@@ -21,6 +22,7 @@ from funker.reconciler.planner import (
 )
 from funker.spec import CallPolicy, ScalePolicy, Triggers
 from funker.spec.environments import EnvironmentLabel
+from tests.conditions import problem_of, reported
 from tests.deployed import deployed
 
 STEP_S = 0.5
@@ -146,7 +148,7 @@ def test_an_update_may_run_more_than_are_wanted(harness: PlannerHarness) -> None
 
 def test_a_problem_that_comes_and_goes_is_reported_once(harness: PlannerHarness) -> None:
     harness.observe(add_function())
-    bad = add_function(problem="no suitable node")
+    bad = add_function(conditions=causes("missing", "no suitable node"))
     log = []
     for _ in range(20):
         log += harness.observe(bad, seconds=2) + harness.observe(
@@ -163,8 +165,8 @@ def test_two_alternating_problems_are_logged_once_each(harness: PlannerHarness) 
     harness.observe(add_function())
     log = []
     for _ in range(10):
-        log += harness.observe(add_function(problem="one")) + harness.observe(
-            add_function(problem="other")
+        log += harness.observe(add_function(conditions=causes("missing", "one"))) + harness.observe(
+            add_function(conditions=causes("missing", "other"))
         )
     assert log == ["add: one", "add: other"]
 
@@ -210,7 +212,8 @@ def test_each_result_of_a_repair_is_reported_once(harness: PlannerHarness) -> No
 
 def test_a_snapshot_has_functions_and_keys(harness: PlannerHarness) -> None:
     calls = CallPolicy(idempotent=True, retries=2, backoff=0.5, max_inflight=7)
-    fields = {"names": ("add",), "running": 2, "image": "add:1", "problem": "slow"}
+    fields = {"names": ("add",), "running": 2, "image": "add:1"}
+    fields["conditions"] = causes("missing", "slow")
     fields["labels"] = {"funker.http.host": "shop.example.com", "io.funker.version": "3"}
     fields["triggers"] = Triggers(subscribe="orders.*")
     fields["max_body"] = 2**26
@@ -230,13 +233,11 @@ def test_a_snapshot_has_functions_and_keys(harness: PlannerHarness) -> None:
                 "updating": False,
                 "rolled_back": "",
                 "routed": True,
-                "problem": "slow",
+                **reported(missing="slow"),
                 "http": {"host": "shop.example.com", "hide_errors": True},
                 "triggers": {"subscribe": ["orders.*"]},
-                "warned": False,
                 "sleeps": False,
                 "timeout_s": 60.0,
-                "cannot_wake": "",
                 "hint": "",
                 "calls": {
                     "idempotent": True,
@@ -253,8 +254,15 @@ def test_a_snapshot_has_functions_and_keys(harness: PlannerHarness) -> None:
         "keys": [],
         "environments": [],
         "nat_networks": [],
-        "jobs_problem": None,
-        "facts": [{"kind": "node", "function": "", "why": "node3", "age_s": 40.0, "hint": ""}],
+        "conditions": [
+            Condition(
+                "bad",
+                "node",
+                "the node node3 is down, and its replicas don't count",
+                "bring it back. If it is lost for good: `docker node rm node3`",
+                age_s=40.0,
+            ).to_json()
+        ],
     }
 
 
@@ -327,7 +335,9 @@ def test_repairs_are_rate_limited_and_log_messages_stop_for_any_observations(
     wanted_before = None
     for running, wanted, problem, exists in observations:
         repairs = len(harness.repair_times)
-        function = add_function(running=running, wanted=wanted, problem=problem)
+        function = add_function(
+            running=running, wanted=wanted, conditions=causes("missing", problem)
+        )
         harness.observe(*([function] if exists else []))
         if not exists or running == wanted:
             assert len(harness.repair_times) == repairs
@@ -355,15 +365,18 @@ def test_a_function_with_missing_replicas_is_repaired_indefinitely(
 def test_a_function_without_replicas_keeps_the_reason_of_its_last_failed_start(
     harness: PlannerHarness,
 ) -> None:
-    def reported() -> dict[str, Any]:
+    def entry() -> dict[str, Any]:
         return json.loads(harness.planner.snapshot(0.0, 0.0))["functions"]["add"]
 
     def problem() -> str:
-        assert not reported()["warned"]
-        return reported()["problem"]
+        return problem_of(entry())
 
-    settings = {"warnings": ("its grace is short",), "problem": "its grace is short"}
-    harness.observe(add_function(wanted=1, running=0, problem="No such image: add@sha256:1"))
+    settings = {"conditions": causes("advisory", "its grace is short")}
+    harness.observe(
+        add_function(
+            wanted=1, running=0, conditions=causes("missing", "No such image: add@sha256:1")
+        )
+    )
     harness.observe(add_function(wanted=0, running=0))
     assert problem() == "its last replica couldn't start: No such image: add@sha256:1"
     harness.observe(add_function(wanted=1, running=1))
@@ -371,7 +384,7 @@ def test_a_function_without_replicas_keeps_the_reason_of_its_last_failed_start(
     assert problem() == ""
     harness.observe(add_function(wanted=1, running=0, **settings))
     harness.observe(add_function(wanted=0, running=0, **settings))
-    assert (reported()["problem"], reported()["warned"]) == ("its grace is short", True)
+    assert entry()["conditions"] == reported(advisory="its grace is short")["conditions"]
 
 
 def test_errors_from_a_lost_node_lead_to_no_advice_to_roll_back(

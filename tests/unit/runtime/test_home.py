@@ -3,6 +3,7 @@
 import pytest
 
 from funker.protocol import home_check
+from funker.protocol.conditions import causes
 from funker_runtime.storage.home import mounts_data
 
 CONTAINER = """\
@@ -16,7 +17,7 @@ CONTAINER = """\
 443 431 254:0 /docker/containers/1/hosts /etc/hosts rw,relatime - ext4 /dev/vda rw
 444 431 0:50 /key /run/secrets/funker-client-key ro,relatime shared:1 - tmpfs tmpfs ro
 """
-REPORT = {"waits_for_volume": False, "problem": "", "nodes_without_data": ["b"]}
+REPORT = {"conditions": (), "nodes_without_data": ["b"]}
 
 
 @pytest.mark.parametrize(
@@ -45,8 +46,8 @@ def test_only_a_replica_that_mounts_data_asks(mount, is_data):
         (REPORT, "", 0.5, "load"),
         (REPORT, "", 1.5, "ask again"),
         (REPORT, "", None, "ask again"),
-        (REPORT | {"waits_for_volume": True}, "a", 0.5, "exit"),
-        (REPORT | {"waits_for_volume": True}, "", 1.5, "ask again"),
+        (REPORT | {"conditions": causes("volume", "it is gone")}, "a", 0.5, "exit"),
+        (REPORT | {"conditions": causes("volume", "it is gone")}, "", 1.5, "ask again"),
         (None, "a", 1.5, "ask again"),
         (None, "a", 0.5, "load"),
     ],

@@ -6,8 +6,9 @@ from typing import Any
 
 import pytest
 
-from funker.protocol.status import HealthReport, RouterStatus
+from funker.protocol.status import RouterStatus
 from funker.telemetry.controller_conditions import diagnose_controller
+from tests.conditions import failure
 
 FULL = "the jobs' store is not available: database or disk is full"
 
@@ -24,16 +25,16 @@ FULL = "the jobs' store is not available: database or disk is full"
         ({"gateway_age_s": None, "uptime_s": 31.0}, []),
         ({"gateway_age_s": 31.0}, ["gateway"]),
         ({"jobs_age_s": 31.0}, ["jobs"]),
-        ({"facts": [HealthReport("store", why=FULL, age_s=26.0)]}, []),
-        ({"facts": [HealthReport("store", why=FULL, age_s=31.0)]}, ["store"]),
-        ({"facts": [HealthReport("start", why="jobs.db is damaged")]}, ["jobs"]),
-        ({"facts": [HealthReport("node", why="node3", age_s=31.0)]}, ["node"]),
-        ({"facts": [HealthReport("registry", why="it doesn't respond", age_s=26.0)]}, []),
-        ({"facts": [HealthReport("registry", why="it doesn't respond", age_s=31.0)]}, ["registry"]),
-        ({"facts": [HealthReport("pull", why="node2, node3")]}, ["pull"]),
+        ({"conditions": [failure("store", FULL, age_s=26.0)]}, []),
+        ({"conditions": [failure("store", FULL, age_s=31.0)]}, ["store"]),
+        ({"conditions": [failure("jobs", age_s=0.0)]}, ["jobs"]),
+        ({"conditions": [failure("node", "node3", age_s=31.0)]}, ["node"]),
+        ({"conditions": [failure("registry", "it doesn't respond", age_s=26.0)]}, []),
+        ({"conditions": [failure("registry", "it doesn't respond", age_s=31.0)]}, ["registry"]),
+        ({"conditions": [failure("pull", age_s=0.0)]}, ["pull"]),
         # These belong to the function's conditions.
-        ({"facts": [HealthReport("due", "add", age_s=31.0)]}, []),
-        ({"facts": [HealthReport("from a newer release", age_s=31.0)]}, []),
+        ({"conditions": [failure("due", subject="add")]}, []),
+        ({"conditions": [failure("last_backup")._replace(level="note")]}, []),
     ],
 )
 def test_an_unresponsive_or_failing_component_is_a_condition_after_30_seconds(
@@ -41,12 +42,12 @@ def test_an_unresponsive_or_failing_component_is_a_condition_after_30_seconds(
 ) -> None:
     conditions = diagnose_controller(RouterStatus(**fields))
     assert [condition.kind for condition in conditions] == kinds
-    assert all(condition.says and condition.remedy for condition in conditions)
+    assert all(condition.message and condition.hint for condition in conditions)
 
 
 def test_a_store_error_is_reported_with_its_first_line() -> None:
     (problem,) = diagnose_controller(
-        RouterStatus(facts=[HealthReport("store", why=f"{FULL}\n(more)", age_s=31.0)])
+        RouterStatus(conditions=[failure("store", f"{FULL}\n(more)", age_s=31.0)])
     )
-    assert problem.says == f"jobs aren't stored, and don't run: {FULL}"
+    assert problem.message == FULL
     assert problem.age_s == 31.0

@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import pytest
 
-from funker.protocol.status import HealthReport, RouterStatus
+from funker.protocol.status import RouterStatus
 from funker.telemetry.controller_conditions import diagnose_controller
 from funker.telemetry.function_conditions import diagnose_functions
+from tests.conditions import failure, reported
 from tests.unit.telemetry.test_function_conditions import ASLEEP, state
 
 AWAKE = {"sleeps": True, "scaling": {"held_until": 60.0}}
 SILENT, FREE = {"state": "suspect"}, {"state": "free"}
-WORKER = {"adopted": {"kind": "worker"}, "problem": "no value"}
+WORKER = {"adopted": {"kind": "worker"}}
 
 
 @pytest.mark.parametrize(
@@ -41,11 +42,15 @@ WORKER = {"adopted": {"kind": "worker"}, "problem": "no value"}
         ),
         ("circle", {"circle": ["shop"]}, {"queued": 9, "waiting_s": 9.0}),
         ("rollback", {"rolled_back": "Rolled back"}, {"rollout": {"outcome": "failed"}}),
-        ("warning", WORKER | {"warned": True}, WORKER | {"running": 0}),
+        (
+            "warning",
+            WORKER | reported(advisory="no value"),
+            WORKER | {"running": 0} | reported(missing="no node"),
+        ),
         ("awake", AWAKE, AWAKE | {"wanted": 0, "running": 0}),
         ("stopped", {"wanted": 0, "running": 0}, ASLEEP),
         ("asleep", ASLEEP, ASLEEP | {"scaling": {"pinned": True}}),
-        ("asleep", ASLEEP, ASLEEP | {"cannot_wake": "no node"}),
+        ("asleep", ASLEEP, ASLEEP | reported(wake="no node")),
         ("starting", {"running": 0}, {"running": 0, "failing": "no module x"}),
         ("starting", {"replicas": [SILENT]}, {"replicas": [SILENT, FREE]}),
         ("starting", {"without_replica_s": 8.0}, {"without_replica_s": 1.0}),
@@ -63,8 +68,8 @@ def test_a_condition_follows_the_router_s_status(kind, if_true, if_false):
     [
         ("jobs", {"dead_jobs": {"shop": 1, "other": 0}}),
         ("answers", {"awaiting": {"shop": 1, "other": 0}}),
-        ("unpushed", {"reports": [HealthReport("unpushed", "shop", "node1")]}),
-        ("schedule", {"reports": [HealthReport("schedule", "shop", age_s=31.0)]}),
+        ("unpushed", {"reports": [failure("unpushed", subject="shop")]}),
+        ("schedule", {"reports": [failure("schedule", subject="shop", age_s=31.0)]}),
     ],
 )
 def test_a_condition_belongs_only_to_its_function(kind, facts):
@@ -78,15 +83,15 @@ def test_a_condition_belongs_only_to_its_function(kind, facts):
 @pytest.mark.parametrize(
     ("kind", "similar"),
     [
-        ("node", HealthReport("node", age_s=5.0)),
-        ("address", HealthReport("address", age_s=5.0)),
-        ("certificates", HealthReport("certificates", age_s=5.0)),
-        ("backup", HealthReport("last_backup", age_s=31.0)),
-        ("pull", HealthReport("image", "shop", age_s=31.0)),
-        ("paused", HealthReport("due", "shop", age_s=31.0)),
+        ("node", failure("node", age_s=5.0)),
+        ("address", failure("address", age_s=5.0)),
+        ("certificates", failure("certificates", age_s=5.0)),
+        ("backup", failure("last_backup")._replace(level="note")),
+        ("pull", failure("image", subject="shop", age_s=31.0)),
+        ("paused", failure("due", subject="shop", age_s=31.0)),
     ],
 )
 def test_a_condition_of_the_controller_needs_its_own_report(kind, similar):
-    (condition,) = diagnose_controller(RouterStatus(facts=[HealthReport(kind, age_s=31.0)]))
+    (condition,) = diagnose_controller(RouterStatus(conditions=[failure(kind, age_s=31.0)]))
     assert condition.kind == kind
-    assert diagnose_controller(RouterStatus(facts=[similar])) == []
+    assert diagnose_controller(RouterStatus(conditions=[similar])) == []

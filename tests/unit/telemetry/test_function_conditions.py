@@ -6,9 +6,11 @@ from typing import Any
 
 import pytest
 
-from funker.protocol.status import FunctionStatus, HealthReport
+from funker.protocol.conditions import Condition
+from funker.protocol.status import FunctionStatus
 from funker.telemetry.function_conditions import check_unused, diagnose_functions
 from funker.telemetry.latency_regression import CallTotals, Latency, compare_latency, is_failing
+from tests.conditions import failure, reported
 
 ERROR = "ConnectionError: warehouse 'berlin' is closed"
 ASLEEP = {"wanted": 0, "running": 0, "scaling": {"min": 0}}
@@ -25,7 +27,7 @@ def recent(errors: int, calls: int, error: str = "KeyError: 'x'", good: int = 0)
 def diagnosis(status: FunctionStatus, **context) -> tuple[str, str]:
     conditions = diagnose_functions({"shop": status}, **context)["shop"]
     return (
-        "; ".join(condition.says for condition in conditions),
+        "; ".join(condition.message for condition in conditions),
         conditions[0].level if conditions else "",
     )
 
@@ -35,17 +37,18 @@ def diagnosis(status: FunctionStatus, **context) -> tuple[str, str]:
     [
         ({}, "", ""),
         ({"failing": "no module x\nmore"}, "Can't start: no module x", "bad"),
-        ({"running": 0, "problem": "no node"}, "Can't start: no node", "bad"),
-        ({"problem": "grace"}, "", ""),
-        (ASLEEP | {"cannot_wake": "no node"}, "Can't wake: no node", "bad"),
-        ({"cannot_wake": "no node"}, "", ""),
+        ({"running": 0} | reported(missing="no node"), "Can't start: no node", "bad"),
+        (reported(advisory="grace"), "Warning: grace", "note"),
+        (reported(missing="no node", advisory="grace"), "Warning: no node; grace", "note"),
+        (ASLEEP | reported(wake="no node"), "Can't wake: no node", "bad"),
+        (reported(wake="no node"), "", ""),
         (
-            {"adopted": {"kind": "web"}, "cannot_wake": "its new version hasn't served"},
+            {"adopted": {"kind": "web"}} | reported(wake="its new version hasn't served"),
             "Its new version hasn't served",
             "note",
         ),
         (
-            {"running": 0, "problem": "replicas end", "cannot_wake": "a:1 has served"},
+            {"running": 0} | reported(exiting="replicas end", wake="a:1 has served"),
             "Can't start: replicas end; a:1 has served",
             "bad",
         ),
@@ -55,7 +58,7 @@ def diagnosis(status: FunctionStatus, **context) -> tuple[str, str]:
             "1 of 2 replicas unhealthy: /up hangs",
             "note",
         ),
-        ({"running": 0, "problem": "grace", "warned": True}, "Starting", "note"),
+        ({"running": 0} | reported(advisory="grace"), "Starting; Warning: grace", "note"),
         ({"running": 0}, "Starting", "note"),
         # A function with a fresh container for each call has no replica between two calls.
         ({"running": 0} | recent(0, 20, ""), "", ""),
@@ -105,24 +108,16 @@ def test_failed_jobs_are_counted() -> None:
 @pytest.mark.parametrize(
     ("report", "expected"),
     [
-        (
-            HealthReport("schedule", "shop", "shop is stopped", 31.0),
-            "Can't run its schedule: shop is stopped",
-        ),
-        (HealthReport("schedule", "shop", "", 31.0), "Has missed its schedule"),
-        (HealthReport("due", "shop", "", 31.0), "Due jobs don't start"),
-        (
-            HealthReport("due", "shop", "512 others run", 31.0),
-            "Due jobs don't start, because 512 others run",
-        ),
-        (HealthReport("due", "shop", "", 26.0), ""),
-        (HealthReport("due", "price", "", 31.0), ""),
+        (failure("schedule", "Has missed it", "shop", 31.0), "Has missed it"),
+        (failure("due", "Due jobs don't start", "shop", 31.0), "Due jobs don't start"),
+        (failure("due", "Due jobs don't start", "shop", 26.0), ""),
+        (failure("due", "Due jobs don't start", "price", 31.0), ""),
     ],
 )
 def test_a_function_whose_jobs_or_runs_have_stopped_isn_t_ok(
-    report: HealthReport, expected: str
+    report: Condition, expected: str
 ) -> None:
-    assert diagnosis(state(), reports=[report]) == (expected, "bad" if expected else "")
+    assert diagnosis(state(), reports=[report, report]) == (expected, "bad" if expected else "")
 
 
 @pytest.mark.parametrize(
@@ -173,7 +168,7 @@ def test_causes_are_named_before_what_they_cause() -> None:
     }
     conditions = diagnose_functions(functions, latencies)
     texts = {
-        name: [(condition.says, condition.cause) for condition in own]
+        name: [(condition.message, condition.cause) for condition in own]
         for name, own in conditions.items()
     }
     assert texts == {
@@ -240,7 +235,7 @@ def test_slow_callers_are_shown_as_recovering_with_their_callee() -> None:
         "circle": Latency(True, spent={"circle": 80}),
     }
     conditions = diagnose_functions(dict.fromkeys(latencies, state()), latencies)
-    assert [(condition.level, condition.says) for (condition,) in conditions.values()] == [
+    assert [(condition.level, condition.message) for (condition,) in conditions.values()] == [
         ("note", "Was slow in version 3. Recovering since 14:04 UTC"),
         ("note", "Was slow because of price. Recovering since 14:04 UTC"),
         ("note", "Was slow because of checkout. Recovering since 14:04 UTC"),
@@ -264,8 +259,8 @@ def test_an_unused_function_is_reported_with_its_idle_time(
 ) -> None:
     now = 1e9
     status = state(created=now - 3600 * age_h, last_call_s=last_call_s)
-    conditions = check_unused(status, now - 3600 * last_h if last_h else 0, now)
-    assert [condition.says for condition in conditions] == expected
+    conditions = check_unused("shop", status, now - 3600 * last_h if last_h else 0, now)
+    assert [condition.message for condition in conditions] == expected
 
 
 GONE = "Can't start: its image is gone from node1. Deploy it again"
@@ -275,7 +270,7 @@ GONE = "Can't start: its image is gone from node1. Deploy it again"
     ("fields", "expected"),
     [
         ({"wanted": 0, "running": 0, "scaling": {"min": 0}}, GONE),
-        ({"running": 0, "problem": "replicas end: No such image"}, GONE),
+        ({"running": 0} | reported(exiting="replicas end: No such image"), GONE),
         ({}, ""),
         ({"wanted": 0, "running": 0}, "Stopped. Calls wait until it is scaled up"),
     ],
@@ -284,7 +279,11 @@ def test_a_missing_image_is_reported_if_a_call_would_need_it(
     fields: dict[str, Any], expected: str
 ) -> None:
     assert (
-        diagnosis(state(**fields), reports=[HealthReport("image", "shop", "node1")])[0] == expected
+        diagnosis(
+            state(**fields),
+            reports=[failure("image", "its image is gone from node1. Deploy it again", "shop")],
+        )[0]
+        == expected
     )
 
 
@@ -303,8 +302,8 @@ UNREADY = {"unready": "port 80 is closed", "queued": 1}
         (COMPANION | ASLEEP, "Asleep. It wakes with the services that need it", "note"),
         (WORKER | {"wanted": 0, "running": 0}, "Stopped", "note"),
         (WORKER | {"starting": 1}, "", ""),
-        (WORKER | {"running": 0, "problem": "no node"}, "Can't start: no node", "bad"),
-        (WORKER | {"problem": "no value", "warned": True}, "Warning: no value", "note"),
+        (WORKER | {"running": 0} | reported(missing="no node"), "Can't start: no node", "bad"),
+        (WORKER | reported(advisory="no value"), "Warning: no value", "note"),
         (WEB | UNREADY | {"waiting_s": 5}, "1 call waits", "slow"),
         (
             WEB | UNREADY | {"waiting_s": 30},
@@ -327,15 +326,17 @@ def test_an_adopted_service_s_conditions_fit_its_kind(fields, expected, level):
     [(WORKER, 0, []), (COMPANION, 0, []), (WEB, 0, []), (WEB, 1, ["No calls for 2 h"])],
 )
 def test_an_adopted_service_is_unused_only_since_a_known_request(fields, last_at, expected):
-    conditions = check_unused(state(**fields), last_at, now=8000)
-    assert [condition.says for condition in conditions] == expected
+    conditions = check_unused("shop", state(**fields), last_at, now=8000)
+    assert [condition.message for condition in conditions] == expected
 
 
 def test_a_function_that_a_failed_push_has_pinned_is_a_problem() -> None:
-    reports = [HealthReport("unpushed", "shop", "node1")]
+    reports = [
+        failure("unpushed", "Runs only on node1, because its push failed. Deploy it again", "shop")
+    ]
     (condition,) = diagnose_functions({"shop": state()}, reports=reports)["shop"]
     assert condition.level == "bad"
-    assert condition.says == "Runs only on node1, because its push failed. Deploy it again"
+    assert condition.message == "Runs only on node1, because its push failed. Deploy it again"
 
 
 ROUTER_BACKLOG = {"queued": 1001, "queued_jobs": 1001, "waiting_s": 300.0}

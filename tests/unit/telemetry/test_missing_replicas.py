@@ -25,4 +25,4 @@ OUTAGE = ["No replica is ready, so calls get no response"]
 def test_calls_without_a_replica_are_a_problem_once_its_start_is_overdue(fields, problems):
     state = FunctionStatus(**{"wanted": 1, "running": 1, "without_replica_s": 40} | fields)
     conditions = diagnose_functions({"shop": state})["shop"]
-    assert [condition.says for condition in conditions if condition.level == "bad"] == problems
+    assert [condition.message for condition in conditions if condition.level == "bad"] == problems

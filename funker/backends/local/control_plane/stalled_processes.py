@@ -14,10 +14,10 @@ from funker.backends.local import agent_api
 from funker.backends.local.control_plane import lifecycle
 from funker.backends.local.state import StateDirectory
 from funker.progress_log import report_warning
+from funker.protocol.conditions import Condition
 from funker.protocol.errors import RouterUnavailable
 from funker.protocol.status import RouterStatus
 from funker.telemetry.controller_conditions import (
-    ControllerCondition,
     diagnose_controller,
     router_down,
 )
@@ -48,11 +48,11 @@ def restart(state: StateDirectory, status: agent_api.Status) -> list[str]:
             break
         time.sleep(_POLL_INTERVAL_S)
     for condition in conditions:
-        report_warning(f"{condition.says}: see {state.agent_log}")
+        report_warning(f"{condition.message}: see {state.agent_log}")
     return [f"restarted the process {name}, which wasn't responding" for name in stalled]
 
 
-def _conditions(state: StateDirectory, status: agent_api.Status) -> list[ControllerCondition]:
+def _conditions(state: StateDirectory, status: agent_api.Status) -> list[Condition]:
     """Return the conditions that say that a process is down. Their `kind` is its name."""
     try:
         lifecycle.wait_for_router(state, timeout_s=_ROUTER_TIMEOUT_S)

@@ -44,7 +44,7 @@ from funker.backends.swarm.services.ownership import Ownership, follow
 from funker.backends.swarm.services.references import image_config
 from funker.backends.swarm.services.service_reader import desired_replicas, labels_of
 from funker.backends.swarm.services.store import SwarmStore
-from funker.backends.swarm.volumes.keeper import STARTING, Keeper, needs_keeper
+from funker.backends.swarm.volumes.keeper import UNCHECKED, Keeper, needs_keeper
 from funker.protocol.upstreams import HealthCheck, ReportedTraefik
 from funker.spec.adoption.labels import ADOPTING_LABELS
 from funker.spec.adoption.record import AdoptionRecord
@@ -341,7 +341,8 @@ class AdoptedFleet:
     def _current(self, observed: _Observed, now: float) -> DeployedFunction:
         function = observed.function
         assert function is not None and function.adopted is not None  # noqa: PT018
-        unchecked = STARTING if needs_keeper(observed.service["Spec"]) else ""
+        unchecked = UNCHECKED if needs_keeper(observed.service["Spec"]) else None
+        unheld = self._keeper.unheld.get(function.name, unchecked)
         setups = observed.setups_by_traefik
         adopted = replace(
             function.adopted,
@@ -350,7 +351,7 @@ class AdoptedFleet:
             wake_obstacle=function.adopted.wake_obstacle
             or self._keeper.wake_problem(observed.service["Spec"]),
             owner_error=self._owner_errors.get(function.name, ""),
-            unheld=self._keeper.unheld.get(function.name, unchecked),
+            unheld=unheld.message if unheld else "",
             traefik_setup=observed.traefik_setup,
             has_hidden_selection=observed.has_hidden_selection,
             traefiks=tuple(
@@ -370,7 +371,7 @@ def _next_poll_at(function: DeployedFunction, changed_at: float, now: float) -> 
     is_settled = tasks == function.running == function.wanted and not function.updating
     # Right after a change of the service, the swarm may not have acted on it yet.
     duration_s = REACTION_TIME_S if is_settled else FAST_POLL_DURATION_S
-    if now < changed_at + duration_s and not function.failing:
+    if now < changed_at + duration_s and not function.has("exiting"):
         interval_s = FAST_POLL_INTERVAL_S
     elif tasks or function.wanted:
         settings = function.adopted.settings

@@ -43,6 +43,7 @@ from funker.backends.swarm.services.tasks import (
     state_of,
 )
 from funker.backends.swarm.volumes.rule import AdoptedPlacement, Homes
+from funker.protocol.conditions import causes
 from funker.spec.adoption.finding import Finding
 from funker.spec.adoption.labels import STICKY, without_adoption
 from funker.spec.adoption.service import DataMount, ServiceDescription
@@ -180,7 +181,6 @@ def adopted_function(
     findings = [*adoption.obstacles, *adoption.warnings]
     if is_paused and adoption.scale is not None:
         findings.append(_PAUSED_UPDATE)
-    warnings = tuple(map(str, findings))
     # During a wake-up, the only tasks may be those that the last sleep is still removing.
     is_scheduled = any(task.get("DesiredState") != "remove" for task in tasks)
     problem = missing_replicas_reason(spec, tasks) if running < wanted and is_scheduled else ""
@@ -213,10 +213,11 @@ def adopted_function(
         cores=placement.cores(spec["TaskTemplate"], layout.nodes),
         template=template_hash(spec),
         updating=is_updating(service),
-        warnings=warnings,
-        problem=problem or "; ".join(warnings),
-        failing=problem if is_failing else "",
-        placement_problem=placement.why_no_node(spec["TaskTemplate"], layout.nodes),
+        conditions=(
+            *causes("advisory", *map(str, findings)),
+            *causes("exiting" if is_failing else "missing", problem),
+            *causes("wake", placement.why_no_node(spec["TaskTemplate"], layout.nodes)),
+        ),
         adopted=AdoptedService(
             settings=adoption,
             subnets=layout.subnets(web.networks) if web else (),

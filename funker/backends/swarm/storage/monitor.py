@@ -30,7 +30,7 @@ from funker.backends.swarm.storage.puller import ImagePuller
 from funker.backends.swarm.storage.registry import Registry, is_in_registry
 from funker.backends.swarm.storage.registry_health import RegistryHealth
 from funker.images.missing_images import is_missing
-from funker.protocol.status import HealthReport
+from funker.protocol.conditions import Condition
 from funker.spec.labels import UNPUSHED_LABEL
 from funker.telemetry import disk_space
 
@@ -68,7 +68,7 @@ class _Use(NamedTuple):
 
 
 class StorageMonitor:
-    """Runs in its own thread. Other threads may call `observe`, `health_reports` and `close`."""
+    """Runs in its own thread. Other threads may call `observe`, `conditions` and `close`."""
 
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
@@ -94,15 +94,15 @@ class StorageMonitor:
         self._services = services
         self._puller.observe(services)
 
-    def health_reports(self) -> list[HealthReport]:
+    def conditions(self) -> list[Condition]:
         return [
             *self._storage_reports(),
             *self._unpushed_functions(),
-            *self._registry_health.health_reports(time.monotonic()),
-            *self._puller.health_reports(),
+            *self._registry_health.conditions(time.monotonic()),
+            *self._puller.conditions(),
         ]
 
-    def _unpushed_functions(self) -> Iterator[HealthReport]:
+    def _unpushed_functions(self) -> Iterator[Condition]:
         """Report the functions that a failed push keeps from running on the other nodes."""
         nodes = self._nodes
         if len(nodes) < 2:
@@ -110,18 +110,20 @@ class StorageMonitor:
         for name, service in sorted(self._services.items()):
             if UNPUSHED_LABEL in labels_of(service) and "@" not in container_of(service)["Image"]:
                 homes = matching_nodes(service["Spec"]["TaskTemplate"], nodes.values())
-                yield HealthReport("unpushed", name, hostname(homes[0]) if len(homes) == 1 else "")
+                node = hostname(homes[0]) if len(homes) == 1 else "one node"
+                message = f"Runs only on {node}, because its push failed. Deploy it again"
+                yield Condition("bad", "unpushed", message, subject=name)
 
-    def _storage_reports(self) -> list[HealthReport]:
+    def _storage_reports(self) -> list[Condition]:
         services = self._services
         missing = {**self._missing_elsewhere, **self._missing_here}
         reports = [
-            HealthReport("image", name, place)
+            Condition("note", "image", f"its image is gone from {place}. Deploy it again", "", name)
             for (name, image), place in sorted(missing.items())
             if name in services and container_of(services[name])["Image"] == image
         ]
         if self._is_registry_full:
-            reports.append(HealthReport("disk", why=disk_space.REGISTRY))
+            reports.append(disk_space.REGISTRY_FULL)
         return reports
 
     def close(self) -> None:
@@ -219,7 +221,7 @@ class StorageMonitor:
             if use.image in missing
             and (use.node_id != self._local_node_id or is_missing(self._engine.client, use.image))
         }
-        self._replace_findings(disk_space.REGISTRY, without_copy, missing)
+        self._replace_findings("the registry", without_copy, missing)
 
     def _check_node(self, reconciler: Service, node: Node, uses: Mapping[str, _Use]) -> None:
         now = time.monotonic()

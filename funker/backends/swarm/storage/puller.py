@@ -25,7 +25,7 @@ from funker.backends.swarm.services.service_reader import container_of
 from funker.backends.swarm.storage import node_jobs
 from funker.backends.swarm.storage.error_log import ErrorLog
 from funker.backends.swarm.storage.registry import is_in_registry
-from funker.protocol.status import HealthReport
+from funker.protocol.conditions import Condition
 from funker.util.backoff import Backoff
 
 log = logging.getLogger(__name__)
@@ -46,7 +46,7 @@ class _Failures:
 
 
 class ImagePuller:
-    """Runs in its own thread. Other threads may call `observe` and `health_reports`."""
+    """Runs in its own thread. Other threads may call `observe` and `conditions`."""
 
     def __init__(self, engine: Engine, is_unreachable: Callable[[str], bool]) -> None:
         """`is_unreachable` returns whether the registry of an image is known to be down."""
@@ -61,14 +61,16 @@ class ImagePuller:
     def observe(self, services: Mapping[str, Service]) -> None:
         self._services = services
 
-    def health_reports(self) -> list[HealthReport]:
-        """Return one report that names all nodes that can't pull."""
+    def conditions(self) -> list[Condition]:
+        """Return one condition that names all nodes that can't pull."""
         names = {
             failures.hostname
             for failures in self._failures.values()
             if failures.attempts >= REPORTED_FAILURES
         }
-        return [HealthReport("pull", why=", ".join(sorted(names)))] if names else []
+        message = f"images of functions can't be pulled on {', '.join(sorted(names))}"
+        hint = "see `funker nodes`; a private registry needs `funker up --with-registry-auth`"
+        return [Condition("bad", "pull", message, hint)] if names else []
 
     def run(self, closing: threading.Event) -> None:
         while not closing.wait(_INTERVAL_S):

@@ -24,7 +24,7 @@ from funker.backends.swarm.services.service_reader import variables_of
 from funker.backends.swarm.services.tasks import is_running
 from funker.backends.swarm.storage.error_log import ErrorLog
 from funker.backends.swarm.storage.registry import is_in_registry
-from funker.protocol.status import HealthReport
+from funker.protocol.conditions import Condition
 
 #: Interval between checks. It is short, so that a notification about a lost node includes the
 #: registry that ran there.
@@ -48,17 +48,19 @@ class _Outage(NamedTuple):
 
 
 class RegistryHealth:
-    """Runs in its own thread. Other threads may call `health_reports` and `is_unreachable`."""
+    """Runs in its own thread. Other threads may call `conditions` and `is_unreachable`."""
 
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
         self._errors = ErrorLog(engine)
         self._outage: _Outage | None = None
 
-    def health_reports(self, now: float) -> list[HealthReport]:
+    def conditions(self, now: float) -> list[Condition]:
         if (outage := self._outage) is None:
             return []
-        return [HealthReport("registry", why=outage.reason, age_s=round(now - outage.since, 1))]
+        message = f"the registry is down, so images can't be pushed or pulled: {outage.reason}"
+        hint = "bring it back; `funker nodes` shows missing images"
+        return [Condition("bad", "registry", message, hint).aged_by(now - outage.since)]
 
     def is_unreachable(self, image: str) -> bool:
         """Whether the image is in the built-in registry, and that has no replica."""

@@ -41,12 +41,13 @@ from funker.backends.swarm.volumes.rule import (
     local_mounts,
     user_of,
 )
+from funker.protocol.conditions import Condition
 from funker.spec.labels import stops_first
 
 #: How long a command waits for holders to start, which includes the swarm's restart delay.
 _SETTLE_TIMEOUT_S = 45.0
 #: The value in `Keeper.unheld` while there is no reason to think that a holder won't start.
-STARTING = "nothing protects its volumes from a prune yet"
+UNCHECKED = Condition("note", "unchecked", "nothing protects its volumes from a prune yet")
 
 
 def needs_keeper(spec: ServiceSpec) -> bool:
@@ -71,8 +72,8 @@ class Keeper:
         self._printed: dict[str, dict[str, str]] = {}
         #: The holder task that has found each volume, and its stamp, by node ID and volume name.
         self._found: dict[tuple[str, str], tuple[str, str]] = {}
-        #: Why a service's volumes aren't safe during sleep, by its name. Empty if they are.
-        self.unheld: dict[str, str] = {}
+        #: Why a service's volumes aren't safe during sleep, by its name. None if they are.
+        self.unheld: dict[str, Condition | None] = {}
         #: Whether the last pass has found a volume or a holder. True before the first.
         self.has_work = True
 
@@ -109,13 +110,13 @@ class Keeper:
 
     def wake_problem(self, spec: ServiceSpec) -> str:
         """Return why `require_checked` will go on failing, because a holder can't run."""
-        if (reason := self.unheld.get(spec["Name"], "")) in ("", STARTING):
+        if (unheld := self.unheld.get(spec["Name"])) is None or unheld.kind == "unchecked":
             return ""
         for record in self._homes.records_of(spec):
             for home in record.homes:
                 if home.stamp and (home.node_id, record.source) not in self._found:
                     command = f"funker volume home {record.source} {home.hostname}"
-                    return f"{reason}. `{command}` accepts its volume unchecked"
+                    return f"{unheld.message}. `{command}` accepts its volume unchecked"
         return ""
 
     def require_checked(self, spec: ServiceSpec) -> None:
@@ -232,20 +233,20 @@ class Keeper:
         self._found = found
         self._printed = {task: self._printed[task] for task, _ in found.values()}
 
-        def problem(node_id: str, source: str) -> str:
+        def problem(node_id: str, source: str) -> Condition | None:
             if (node_id, source) not in found:
-                return problems[node_id] if source in held else ""
+                return problems[node_id] if source in held else None
             if found[node_id, source][1].endswith(holder.NO_BIRTH_TIME):
-                return f"the file system of {source} doesn't show if that is replaced"
-            return ""
+                return _unprotected(f"the file system of {source} doesn't show if that is replaced")
+            return None
 
         specs = {user["Spec"]["Name"]: user["Spec"] for user in self._users}
         self.unheld = {
-            name: max((problem(node_id, mount["Source"]) for node_id, mount in own), default="")
+            name: _worst(problem(node_id, mount["Source"]) for node_id, mount in own)
             or _template_problem(specs[name])
             for name, own in places.items()
         }
-        return STARTING not in problems.values()
+        return UNCHECKED not in problems.values()
 
     def _to_hold(self, sources: set[str]) -> set[str]:
         """Omit the shared volumes that were created with a driver or options.
@@ -263,17 +264,17 @@ class Keeper:
         mounts: dict[str, MountSpec],
         anchor: Service | None,
         found: dict[tuple[str, str], tuple[str, str]],
-    ) -> str:
+    ) -> Condition | None:
         """Replace a node's holder if necessary, and add its stamps. Return why it doesn't run."""
         node = next((node for node in self._homes.nodes if node["ID"] == node_id), None)
         existing = [each for each in self._holders if labels_of(each)[HOLDER_LABEL] == node_id]
         concerned = {*mounts}.union(*(local_mounts(each["Spec"]) for each in existing))
         if self._sources is not None and concerned.isdisjoint(self._sources):
-            return ""
+            return None
         if not (node and mounts and anchor):
             for service in existing:
                 self._remove(service)
-            return ""
+            return None
         spec = holder.service_spec(anchor, node_id, mounts.values())
         current = next((each for each in existing if each["Spec"]["Name"] == spec["Name"]), None)
         outdated = [each for each in existing if each is not current]
@@ -291,11 +292,13 @@ class Keeper:
         if current is None:
             holder.create(self._engine, spec)
         if is_held or node_state(node) in ("down", "drain"):
-            return ""
+            return None
         reason = "the node is paused" if node_state(node) == "pause" else crash_loop_reason(tasks)
         if reason:
-            return f"nothing protects its volumes on {hostname(node)} from a prune: {reason}"
-        return STARTING
+            return _unprotected(
+                f"nothing protects its volumes on {hostname(node)} from a prune: {reason}"
+            )
+        return UNCHECKED
 
     def _remove(self, service: Service) -> None:
         Services(self._engine).remove(service, wait=False)
@@ -331,11 +334,21 @@ def _unstamped(home: Home) -> Home:
     return Home(node_id=home.node_id, hostname=home.hostname)
 
 
-def _template_problem(spec: ServiceSpec) -> str:
+def _unprotected(message: str) -> Condition:
+    return Condition("note", "unprotected", message)
+
+
+def _worst(conditions: Iterable[Condition | None]) -> Condition | None:
+    return min(filter(None, conditions), key=lambda each: each.kind == "unchecked", default=None)
+
+
+def _template_problem(spec: ServiceSpec) -> Condition | None:
     for source, mount in governed_mounts(spec).items():
         if holder.is_template(source) and holder.is_prunable(mount):
-            return f"nothing protects its volume {source} from a prune: give it a fixed name"
-    return ""
+            return _unprotected(
+                f"nothing protects its volume {source} from a prune: give it a fixed name"
+            )
+    return None
 
 
 def _constrained(homes: Homes, spec: ServiceSpec) -> ServiceSpec:

@@ -11,6 +11,7 @@ import typer
 from funker.cli import exit_codes, options, output
 from funker.cli.exit_codes import UsageError
 from funker.cli.session import backend_of
+from funker.protocol.conditions import summary
 from funker.protocol.errors import FunkerError
 
 if TYPE_CHECKING:
@@ -125,7 +126,7 @@ def _wait_until_ready(
                 function = find_any(backend, name)  # the router's counts may be seconds old
                 if function.wanted and function.running:
                     return
-                current = Pending("starting", function.problem or "it is starting")
+                current = Pending("starting", summary(function.conditions) or "it is starting")
             now = time.monotonic()
             if last is None or current.kind != last.kind:
                 give_up_at = min(deadline, now + GIVE_UP_AFTER_S.get(current.kind, timeout_s))

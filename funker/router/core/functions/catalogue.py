@@ -7,8 +7,7 @@ The body of a SNAPSHOT is a JSON object:
     keys           a list of `key_permissions.Key`
     environments   a list of `Environment`
     nat_networks   the addresses and networks with which Docker replaces those of clients
-    jobs_problem   {"message", "hint"} or null
-    facts          a list of `status.HealthReport`
+    conditions     a list of `Condition`, apart from those in `functions`
     traefiks       a list of `upstreams.ReportedTraefik`
 
 A function's other fields are copied into its status (`status.REPORTED_FIELDS`). Only `names` is
@@ -32,12 +31,13 @@ from typing import Any, NamedTuple
 
 from funker.names.environments import Environment, Environments
 from funker.names.lookup import FunctionNames
+from funker.protocol.conditions import Condition, causes, message_of
 from funker.protocol.defaults import CATALOGUE_OVERDUE_S
 from funker.protocol.errors import ProtocolError
 from funker.protocol.key_permissions import Key, is_reserved
 from funker.protocol.messages import Error
 from funker.protocol.retry_policy import CallPolicy
-from funker.protocol.status import REPORTED_FIELDS, FunctionStatus, HealthReport
+from funker.protocol.status import REPORTED_FIELDS, FunctionStatus, conditions_from_json
 from funker.protocol.upstreams import ReportedTraefik, UpstreamReport
 from funker.telemetry.admission import POLICIES, admitted_tag
 
@@ -225,7 +225,7 @@ class ReconcilerReports:
         self.nat_networks: list[str] = []
         #: See `Catalogue.admitted_tags`.
         self.admitted_tags: dict[str, str] = {}
-        self._health_reports: list[HealthReport] = []
+        self._conditions: Sequence[Condition] = ()
         self._without_volume: frozenset[str] = frozenset()
         self._nodes_without_data: frozenset[tuple[str, str]] = frozenset()
         self._upstreams: dict[str, UpstreamReport] = {}
@@ -256,10 +256,7 @@ class ReconcilerReports:
             traefiks = tuple(map(ReportedTraefik.from_json, snapshot.get("traefiks", ())))
             environments = list(snapshot.get("environments", ()))
             nat_networks = [str(ip_network(text)) for text in snapshot.get("nat_networks", ())]
-            jobs_problem = _unavailable(snapshot.get("jobs_problem"))
-            health_reports = [
-                HealthReport.from_json(fields) for fields in snapshot.get("facts", ())
-            ]
+            conditions = conditions_from_json(snapshot)
             parsed_environments = tuple(Environment.from_json(fields) for fields in environments)
         except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
             raise ProtocolError(f"SNAPSHOT: not a catalogue: {error!r}") from None
@@ -272,7 +269,9 @@ class ReconcilerReports:
             for name in covered
             if _without_metrics(before.get(name)) != _without_metrics(functions.get(name))
         ]
-        waiting = {name for name, fields in functions.items() if fields["waits_for_volume"]}
+        waiting = {
+            name for name in functions if message_of(functions[name]["conditions"], "volume")
+        }
         self._without_volume = self._without_volume.difference(covered) | waiting
         self._nodes_without_data = frozenset(
             [pair for pair in self._nodes_without_data if pair[0] not in covered]
@@ -288,7 +287,7 @@ class ReconcilerReports:
             desired_replicas={name: fields["wanted"] for name, fields in functions.items()},
             policies={name: fields["policy"] for name, fields in functions.items()},
             changed=changed,
-            jobs_problem=jobs_problem,
+            jobs_problem=_jobs_error(conditions),
             redeployed=tuple(
                 name
                 for name in changed
@@ -301,17 +300,17 @@ class ReconcilerReports:
         has_new_layout = (environments, nat_networks) != (self.environments, self.nat_networks)
         if is_complete and (self.received_at is None or has_new_layout):
             changed.append("")
-        has_new_lists = (health_reports, traefiks) != (self._health_reports, self._traefiks)
+        has_new_lists = (conditions, traefiks) != (self._conditions, self._traefiks)
         if is_complete or changed or changes.upstreams or has_new_lists:
             self._is_saved = False
         self.received_at = now
         self.version += 1
-        self._health_reports = health_reports
+        self._conditions = conditions
         self._traefiks = traefiks
         if not is_complete:
             self.functions.update(functions)
             self._encoded |= _encode_members(
-                {name: snapshot.get(name, ()) for name in ("facts", "traefiks")}
+                {name: snapshot.get(name, ()) for name in ("conditions", "traefiks")}
             )
             self._encoded_functions |= _encode_members(reports)
             return changes
@@ -376,9 +375,9 @@ class ReconcilerReports:
         self.received_at = None
         return catalogue._replace(is_cached=True, jobs_problem=None, without_volume=frozenset())
 
-    def health_reports(self, now: float) -> list[HealthReport]:
-        """Return the reconciler's health reports, which list the nodes that are down."""
-        return [report.aged_by(now - (self.received_at or now)) for report in self._health_reports]
+    def conditions(self, now: float) -> list[Condition]:
+        """Return the reconciler's conditions, with their present ages."""
+        return [each.aged_by(now - (self.received_at or now)) for each in self._conditions]
 
     def add_to(self, functions: Mapping[str, FunctionStatus]) -> None:
         """Fill in the reconciler's fields."""
@@ -405,12 +404,11 @@ def _is_redeployed(before: Mapping[str, Any], after: Mapping[str, Any] | None) -
     return any(before[field] != after[field] for field in ("version", "image", "created"))
 
 
-def _unavailable(problem: Mapping[str, Any] | None) -> Error | None:
-    if problem is None:
-        return None
-    message = str(problem["message"])
-    hint = str(problem["hint"])
-    return Error(code="router_unavailable", message=message, hint=hint)
+def _jobs_error(conditions: Sequence[Condition]) -> Error | None:
+    for condition in conditions:
+        if condition.kind == "jobs":
+            return Error(code="router_unavailable", message=condition.message, hint=condition.hint)
+    return None
 
 
 def _parse_names(names: object) -> tuple[str, ...]:
@@ -428,7 +426,11 @@ def _parse_report(function: str, report: dict[str, Any]) -> dict[str, Any]:
     if scaling is not None and type(scaling) is not dict:
         raise TypeError(f"scaling: {scaling!r}")
     policy = CallPolicy.from_json(report.get("calls", {}))
+    conditions = conditions_from_json(report)
+    if report.get("waits_for_volume"):  # from a reconciler up to release 0.4.0, during `funker up`
+        conditions = causes("volume", "its volume is unavailable")
     return fields | {
+        "conditions": conditions,
         "names": _parse_names(report["names"]),
         "scaling": scaling,
         "policy": policy._replace(timeout_s=fields["timeout_s"]),

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import json
 
+from funker.protocol.conditions import Condition
 from funker.protocol.errors import ProtocolError
-from funker.protocol.status import HealthReport
 
 #: A process's report is dropped when another process reports and it is older than this.
 REPORT_TTL_S = 30.0
@@ -14,12 +14,13 @@ REPORT_TTL_S = 30.0
 class JobServiceHealth:
     def __init__(self) -> None:
         # The time and contents of each process's last report.
-        self._reports: dict[bytes, tuple[float, list[HealthReport]]] = {}
+        self._reports: dict[bytes, tuple[float, list[Condition]]] = {}
 
     def update(self, peer: bytes, text: str, now: float) -> None:
         """Parse and store a report. Raises `ProtocolError` if it is malformed."""
         try:
-            reports = [HealthReport.from_json(fields) for fields in json.loads(text)]
+            # A job service up to release 0.4.0 sends no messages. It still runs during `funker up`.
+            reports = [Condition.from_json(each) for each in json.loads(text) if "why" not in each]
         except (ValueError, TypeError, AttributeError, RecursionError) as error:
             raise ProtocolError(f"QUERY: not a list of health reports: {error!r}") from None
         # A pause applies to all processes, so only the latest report says whether it has ended.
@@ -35,7 +36,7 @@ class JobServiceHealth:
         ages = [now - at for at, _ in self._reports.values()]
         return round(min(ages), 1) if ages else None
 
-    def health_reports(self) -> list[HealthReport]:
+    def conditions(self) -> list[Condition]:
         """Return the reports with the ages that their senders have observed.
 
         They don't age here: a killed process can't report that its problem has ended.

@@ -7,10 +7,11 @@ import re
 
 import pytest
 
-from funker.cli.views.function_status import LiveStatus, live_statuses
+from funker.cli.views.function_status import query_status
 from funker.images import runtime
+from funker.protocol.conditions import causes
 from funker.protocol.errors import RouterUnavailable
-from funker.protocol.status import ReplicaStatus, RouterStatus
+from funker.protocol.status import ReplicaStatus
 from funker.spec import ScalePolicy
 from tests.deployed import deployed
 from tests.unit.backends.test_traefik_labels import DIRECT
@@ -92,27 +93,33 @@ def test_an_outage_names_its_effect_on_a_service_with_a_policy(
     assert ("adopted: unknown: the router" in out) == (silent_component == "router")
 
 
-def test_the_status_column_combines_several_states():
-    def status_texts(*functions, status=None):
-        return [live.status_text() for live in live_statuses(functions, status)]
+ASLEEP = deployed(ADD, wanted=0, running=0, scale=ScalePolicy(min=0))
+PINNED = deployed(ADD, pinned=True, needs_router=True)
+DIRECTLY = {"routed": False, "replicas": []}
 
-    assert status_texts(ADD) == ["ok"]
-    assert status_texts(deployed(ADD, running=0)) == ["Starting"]
-    assert status_texts(deployed(ADD, wanted=0, running=0)) == [
-        "Stopped. Calls wait until it is scaled up"
-    ]
-    asleep = deployed(ADD, wanted=0, running=0, scale=ScalePolicy(min=0))
-    assert status_texts(asleep) == ["Asleep. The next call wakes it"]
-    pinned = deployed(ADD, pinned=True, needs_router=True)
-    assert status_texts(pinned) == ["unreachable: no router; pinned at 3"]
-    assert status_texts(pinned, status=RouterStatus()) == ["pinned at 3"]
-    assert LiveStatus(pinned, outdated=True).status_text() == "pinned at 3; outdated"
-    direct = RouterStatus.from_json({"functions": {"add": {"routed": False, "replicas": []}}})
-    assert status_texts(ADD, status=direct) == ["called directly"]
-    keyed = deployed(ADD, needs_router=True)
-    assert status_texts(keyed, status=direct) == ["can't join the router"]
-    direct.functions["add"].replicas = [ReplicaStatus()]
-    assert status_texts(ADD, status=direct) == ["ok"]
+
+@pytest.mark.parametrize(
+    ("function", "status", "expected"),
+    [
+        (ADD, None, "ok"),
+        (deployed(ADD, running=0), None, "Starting"),
+        (deployed(ADD, wanted=0, running=0), None, "Stopped. Calls wait until it is scaled up"),
+        (ASLEEP, None, "Asleep. The next call wakes it"),
+        (PINNED, None, "unreachable: no router; pinned at 3"),
+        (PINNED, {}, "pinned at 3"),
+        (PINNED, {"replicas": [{"version": "old"}]}, "outdated; pinned at 3"),
+        (ADD, DIRECTLY, "called directly"),
+        (deployed(ADD, needs_router=True), DIRECTLY, "can't join the router"),
+        (ADD, DIRECTLY | {"replicas": [{}]}, "ok"),
+        (deployed(ADD, conditions=causes("advisory", "a label")), {}, "Warning: a label"),
+    ],
+)
+def test_the_status_column_combines_several_states(
+    fake_backend, set_status, function, status, expected
+):
+    set_status(RouterUnavailable("no reply") if status is None else {"add": status})
+    (state,) = query_status(fake_backend, [function]).functions
+    assert state.status_text() == expected
 
 
 @pytest.mark.parametrize(

@@ -11,7 +11,8 @@ from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.parser import text_string_to_metric_families
 
 from funker.gateway.api.metrics import RouterCollector
-from funker.protocol.status import BUCKETS_S, CrashLoop, FunctionStatus, HealthReport, RouterStatus
+from funker.protocol.status import BUCKETS_S, CrashLoop, FunctionStatus, RouterStatus
+from tests.conditions import failure
 
 ROOT = Path(__file__).parents[4]
 #: Two short calls, and one longer than the longest bucket.
@@ -35,7 +36,7 @@ STATUS = RouterStatus(
     uptime_s=60.0,
     snapshot_age_s=1.0,
     jobs_age_s=45.0,
-    facts=[HealthReport("schedule", "add", "add is stopped", 60.0)],
+    conditions=[failure("schedule", "Can't run its schedule: add is stopped", "add")],
 )
 
 

@@ -10,6 +10,7 @@ from funker.gateway.request.function_request import Request
 from funker.gateway.request.routes import target_of
 from funker.gateway.response.from_outcome import respond
 from funker.gateway.response.intercepts import intercept
+from funker.protocol.conditions import causes
 from funker.protocol.messages import Error, Result
 from funker.protocol.status import FunctionStatus
 from funker.telemetry.proxy_stats import ASLEEP
@@ -52,8 +53,12 @@ def test_only_a_browser_at_a_web_app_is_redirected_to_the_trailing_slash(
     [
         ("Uptime-Kuma/1.23", {}, (200, b"shop is asleep\n")),
         ("Gatus/1.0", {"failing": "password=secret"}, (503, b"shop can't start\n")),
-        ("Gatus/1.0", {"cannot_wake": "node2 is down"}, (503, b"shop can't start\n")),
-        ("Gatus/1.0", {"problem": "a label", "warned": True}, (200, b"shop is asleep\n")),
+        (
+            "Gatus/1.0",
+            {"conditions": causes("wake", "node2 is down")},
+            (503, b"shop can't start\n"),
+        ),
+        ("Gatus/1.0", {"conditions": causes("advisory", "a label")}, (200, b"shop is asleep\n")),
         ("price-monitor/1.0", {}, None),
         ("Uptime-Kuma/1.23", {"sleeps": False}, None),
         ("Uptime-Kuma/1.23", {"http": {"port": 3000}}, None),

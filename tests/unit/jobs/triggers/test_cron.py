@@ -114,7 +114,9 @@ def test_a_blocked_schedule_names_the_run_and_counts_the_skipped_ones(
     (run,) = start(store, 310)
     reports = missed_runs(store, functions, (), 310)
     (condition,) = diagnose_functions({"report": FunctionStatus()}, reports=reports)["report"]
-    assert condition.says == f"Its schedule is blocked by the run {run.id[:12]} ({skipped} skipped)"
+    assert (
+        condition.message == f"Its schedule is blocked by the run {run.id[:12]} ({skipped} skipped)"
+    )
     assert run.id in describe_schedules(store, functions, 310)[0]["says"]
     store.end(run, Transition(State.DONE), 311)
     check(store, 311, missed=missed)

@@ -15,9 +15,10 @@ from funker.jobs.queue.store_thread import StoreThread
 from funker.jobs.triggers.cron import NextCheck, add_runs, describe_schedules, missed_runs
 from funker.jobs.triggers.dispatcher import TriggeredJobs
 from funker.jobs.triggers.events import Event
+from funker.protocol.conditions import Condition
 from funker.protocol.key_permissions import JOBS
 from funker.protocol.messages import Call
-from funker.protocol.status import FunctionStatus, HealthReport, RouterStatus
+from funker.protocol.status import FunctionStatus, RouterStatus
 from funker.spec import Triggers
 
 #: 15 s before a full minute.
@@ -126,7 +127,7 @@ async def test_simultaneous_events_reach_a_function_deployed_just_before(
 
 
 def test_a_run_that_waits_for_a_stopped_function_is_missed(store: Store) -> None:
-    def missed(now: float, *stopped: str) -> list[HealthReport]:
+    def missed(now: float, *stopped: str) -> list[Condition]:
         return [*missed_runs(store, MINUTELY, stopped, now)]
 
     assert missed(START, "report") == []
@@ -135,12 +136,21 @@ def test_a_run_that_waits_for_a_stopped_function_is_missed(store: Store) -> None
     add_runs(store, MINUTELY, START + 15)
     assert missed(START + 46) == []
     assert missed(START + 46, "report") == [
-        HealthReport("schedule", "report", "report is stopped", 31)
+        Condition(
+            "bad",
+            "schedule",
+            "Can't run its schedule: report is stopped",
+            "`funker scale report=1` starts it",
+            "report",
+            31,
+        )
     ]
     assert [report.kind for report in missed(START + 300)] == ["blocked"]  # but not missed
     finish(store, START + 301)
     assert missed(START + 76, "report") == []
-    assert missed(START + 115) == [HealthReport("schedule", "report", "", 40)]
+    assert missed(START + 115) == [
+        Condition("bad", "schedule", "Has missed its schedule", "", "report", 40)
+    ]
 
 
 async def test_the_work_of_publishing_is_linear_in_the_events(

@@ -5,8 +5,10 @@ from dataclasses import replace
 import pytest
 
 from funker.backends.models import AdoptedVersion, Crash
+from funker.protocol.conditions import causes
 from funker.protocol.upstreams import ProbeResult
 from funker.reconciler.adopted.new_version import COMPANION_START_S
+from tests.conditions import obstacle_of
 from tests.unit.reconciler.adopted.test_supervisor import COMPANION, WEB, WORKER, Swarm
 
 NEEDS_DB = replace(WEB, companions=("db",))
@@ -34,7 +36,7 @@ def deploy(swarm, *, replicas=1, **version):
 
 
 def cannot_wake(swarm, name="web"):
-    return swarm.entries[name]["cannot_wake"]
+    return obstacle_of(swarm.entries[name])
 
 
 @pytest.mark.parametrize("adoption", [WEB, WORKER])
@@ -108,9 +110,9 @@ def test_a_migration_has_served_once_it_has_exited_successfully():
 @pytest.mark.parametrize("name", ["web", "db"])
 def test_a_service_cannot_wake_while_it_or_its_companion_has_no_node(name):
     swarm = asleep(web=NEEDS_DB, db=COMPANION)
-    swarm.fields[name]["placement_problem"] = "node2 is down"
+    swarm.fields[name]["conditions"] = causes("wake", "node2 is down")
     assert "node2 is down" in cannot_wake(swarm.run(2))
-    swarm.fields[name]["placement_problem"] = ""
+    swarm.fields[name]["conditions"] = ()
     assert (cannot_wake(swarm.run(2)), swarm.writes) == ("", [])
 
 
@@ -126,11 +128,11 @@ def test_a_failed_start_is_remembered_through_sleep_and_a_restart_until_a_task_i
     swarm = asleep()
     swarm.stuck.add("web")
     swarm.load["web"] = {"queued": 1}
-    swarm.fields["web"] |= dict.fromkeys(("problem", "failing"), "No such image")
+    swarm.fields["web"]["conditions"] = causes("exiting", "No such image")
     swarm.run(10).load["web"] = {}
     swarm.stuck.clear()
     swarm.is_probe_passing = False
-    swarm.fields["web"] |= dict.fromkeys(("problem", "failing"), "")
+    swarm.fields["web"]["conditions"] = ()
     swarm.state["web"]["has_slept"] = True
     assert swarm.run(60).counts == {"web": 0}
     assert "No such image" in cannot_wake(swarm.restart_reconciler().run(2))

@@ -8,6 +8,7 @@ from funker.protocol.upstreams import UNREACHABLE, ProbeResult
 from funker.reconciler.adopted.stored_data import RETRY_DELAY_S
 from funker.spec import ScalePolicy
 from funker.spec.adoption.record import UNSEEN_START_S, AdoptionRecord
+from tests.conditions import obstacle_of, problem_of
 from tests.unit.reconciler.adopted.test_supervisor import COMPANION, WEB, WORKER, Swarm, scaled_out
 
 NOTES = replace(WEB, has_data=True, has_local_data=True)
@@ -29,7 +30,7 @@ def test_data_or_a_failed_inspection_keeps_a_service_awake_and_is_named(adoption
     swarm = Swarm(web=adoption)
     swarm.findings = findings
     assert swarm.run(RETRY_DELAY_S).writes == []
-    assert text in swarm.entries["web"]["problem"]
+    assert text in problem_of(swarm.entries["web"])
     assert len(swarm.inspections) == 1
     swarm.findings = {}
     assert swarm.run(100).counts["web"] == (0 if "error" in findings else 1)
@@ -136,7 +137,7 @@ def test_a_scale_down_stops_only_containers_without_data(adoption, findings, rep
     swarm.findings = findings
     assert swarm.run(110).counts == {"web": replicas}
     assert inspected_tasks(swarm) == [["t1", "t2"]]
-    assert problem in swarm.entries["web"]["problem"]
+    assert problem in problem_of(swarm.entries["web"])
 
 
 def test_the_tasks_of_a_scale_down_are_inspected_once_they_are_drained_while_others_serve():
@@ -167,7 +168,7 @@ def test_a_container_with_data_keeps_no_replica_that_has_started_after_it():
     assert swarm.run(20).counts == {"web": 3}
     swarm.load["web"] = {}
     assert (swarm.run(200).counts, inspected_tasks(swarm)) == ({"web": 1}, [["t0"], ["t1", "t2"]])
-    assert "it stays awake: sleep would delete /app/db" in swarm.entries["web"]["problem"]
+    assert "it stays awake: sleep would delete /app/db" in problem_of(swarm.entries["web"])
 
 
 def asleep_on_node1(**others):
@@ -184,7 +185,7 @@ def test_a_service_sleeps_only_while_its_volumes_are_held_and_it_could_wake_with
     swarm = Swarm(web=NOTES)
     swarm.state["web"][field] = "the reason"
     assert swarm.run(60).writes == []
-    assert "it stays awake: the reason" in swarm.entries["web"]["problem"]
+    assert "it stays awake: the reason" in problem_of(swarm.entries["web"])
     assert not swarm.entries["web"]["upstream"]["settings"]["is_blocked"]
     swarm.state["web"][field] = ""
     assert swarm.run(60).counts == {"web": 0}
@@ -194,7 +195,7 @@ def test_a_service_sleeps_only_once_its_record_is_stored():
     swarm = Swarm(web=NOTES)
     swarm.can_store = False
     assert swarm.run(60).writes == []
-    assert "no quorum" in swarm.entries["web"]["problem"]
+    assert "no quorum" in problem_of(swarm.entries["web"])
     swarm.can_store = True
     assert swarm.run(10).counts == {"web": 0}
 
@@ -218,7 +219,7 @@ def test_nothing_wakes_a_service_while_another_node_could_get_it(reason, restart
     if restarts:
         swarm.restart_reconciler()
     assert swarm.run(60).writes == []
-    assert OBSTACLE in swarm.entries["web"]["cannot_wake"]
+    assert OBSTACLE in obstacle_of(swarm.entries["web"])
     assert swarm.entries["web"]["upstream"]["settings"]["is_blocked"]
     assert not swarm.planner.adopted.is_urgent
     swarm.state["web"]["wake_obstacle"] = ""
@@ -231,7 +232,7 @@ def test_a_service_whose_companion_could_start_without_its_data_stays_asleep_too
     swarm.state["db"]["wake_obstacle"] = OBSTACLE
     swarm.load["web"] = {"queued": 1}
     assert swarm.run(400).writes == []
-    assert "it needs db" in swarm.entries["web"]["cannot_wake"]
+    assert "it needs db" in obstacle_of(swarm.entries["web"])
 
 
 @pytest.mark.parametrize(
@@ -289,4 +290,4 @@ def test_a_restart_is_advised_only_if_a_probe_missed_the_start(
     swarm.router["gateway_age_s"] = 1 if is_watched else 100
     swarm.is_probe_passing = False
     swarm.run(5).is_probe_passing = True
-    assert ("update --force" in swarm.run(30).entries["web"]["problem"]) == advises_restart
+    assert ("update --force" in problem_of(swarm.run(30).entries["web"])) == advises_restart

@@ -25,6 +25,7 @@ from funker.spec.adoption.labels import Metric
 from funker.spec.adoption.record import AdoptionRecord
 from funker.spec.adoption.settings import Adoption, WebSettings
 from funker.spec.function import FunctionSettings
+from tests.conditions import problem_of
 from tests.unit.spec.adoption.policy_cases import each_policy
 
 SCALES_TO_ZERO = ScalePolicy(min=0, idle=5)
@@ -205,8 +206,8 @@ def test_a_service_whose_routes_traefik_lacks_stays_awake_and_says_why():
     swarm = Swarm(web=WEB)
     swarm.router["provided"] = {}
     assert swarm.run(100).writes == []
-    assert "Traefik hasn't loaded" in swarm.entries["web"]["problem"]
-    assert swarm.entries["web"]["warned"]
+    assert "Traefik hasn't loaded" in problem_of(swarm.entries["web"])
+    assert [each["kind"] for each in swarm.entries["web"]["conditions"]] == ["advisory"]
 
 
 def with_policies(labels):
@@ -224,7 +225,7 @@ def test_a_policy_that_is_not_in_force_is_reported(
     swarm.is_probe_passing = is_probe_passing
     if not has_routes:
         swarm.router["provided"] = {}
-    problem = swarm.run(100).entries["web"]["problem"]
+    problem = problem_of(swarm.run(100).entries["web"])
     assert (f"may be bypassing {' and '.join(labels)} now" in problem) != has_routes
 
 
@@ -234,9 +235,9 @@ def test_a_policy_either_prevents_the_failover_or_is_reported_during_it(labels, 
     swarm.router["provided"] = {"web": 30}
     entry = swarm.run(30).entries["web"]
     assert entry["upstream"]["settings"]["needs_gateway"] == fails_closed
-    assert ("now: Traefik doesn't reach the gateway" in entry["problem"]) != fails_closed
+    assert ("now: Traefik doesn't reach the gateway" in problem_of(entry)) != fails_closed
     swarm.router["provided"] = {"web": 1}
-    assert swarm.run(3).entries["web"]["problem"] == ""
+    assert problem_of(swarm.run(3).entries["web"]) == ""
 
 
 def test_the_report_of_a_bypass_does_not_hide_its_cause():
@@ -244,7 +245,7 @@ def test_the_report_of_a_bypass_does_not_hide_its_cause():
     swarm.is_probe_passing = False
     swarm.router["provided"] = {}
     swarm.load["web"] = {"unready": "/up returns status 404"}
-    problem = swarm.run(100).entries["web"]["problem"]
+    problem = problem_of(swarm.run(100).entries["web"])
     assert problem.startswith("requests may be bypassing")
     assert problem.endswith("/up returns status 404")
 
@@ -255,7 +256,7 @@ def test_traefik_gets_no_routes_to_a_service_that_fails_its_probe():
     swarm.load["web"] = {"unready": "/up returns status 404"}
     assert swarm.run(100).writes == []
     assert swarm.entries["web"]["upstream"]["settings"]["routes"] == {}
-    assert "/up returns status 404" in swarm.entries["web"]["problem"]
+    assert "/up returns status 404" in problem_of(swarm.entries["web"])
 
 
 @pytest.mark.parametrize(("uptime_s", "replicas"), [(5, 0), (600, 1)])
@@ -348,7 +349,7 @@ def test_a_companion_that_never_runs_is_reported_and_then_no_longer_awaited():
     swarm.stuck.add("api")
     swarm.load["web"] = {"queued": 1}
     assert swarm.run(60).counts["web"] == 0
-    assert "waits for api" in swarm.entries["web"]["problem"]
+    assert "waits for api" in problem_of(swarm.entries["web"])
     assert swarm.run(COMPANION_TIMEOUT_S).counts["web"] == 1
 
 
@@ -399,7 +400,7 @@ def test_a_missing_or_stale_value_never_scales_down(readings):
     swarm.run(10).query_value = None
     swarm.planner.adopted.readings = readings
     assert swarm.run(300).counts == {"worker": 4}
-    assert "its query has no complete value" in swarm.entries["worker"]["problem"]
+    assert "its query has no complete value" in problem_of(swarm.entries["worker"])
 
 
 @pytest.mark.parametrize(

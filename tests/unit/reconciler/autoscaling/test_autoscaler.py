@@ -10,6 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from funker.backends.models import DeployedFunction
+from funker.protocol.conditions import causes
 from funker.reconciler.autoscaling.autoscaler import (
     FIRST_REPLICA_TIMEOUT_S,
     MANUAL_CHANGE_LOG_INTERVAL_S,
@@ -300,7 +301,7 @@ def test_a_function_with_exiting_replicas_is_reported_once_and_started_rarely() 
         wanted = swarm.wanted()
         ran += wanted
         ends = "replicas end: exit code 127" if wanted else ""
-        swarm.update_function(failing=ends, problem=ends)
+        swarm.update_function(conditions=causes("exiting", ends))
         swarm.metrics["add"] = {"free": 0, "queued": 4}
         log += swarm.run()
     assert ran * STEP_S < 60
@@ -310,7 +311,7 @@ def test_a_function_with_exiting_replicas_is_reported_once_and_started_rarely() 
         "add: its replicas exit before they are ready: retrying with backoff",
         "add: 4 → 0 replicas: its replicas exit before they are ready: one starts after 5 s",
     ]
-    swarm.update_function(failing="", problem="", image="add:2", wanted=1)  # it is repaired
+    swarm.update_function(conditions=(), image="add:2", wanted=1)  # it is repaired
     swarm.metrics["add"] = {"free": 1}
     swarm.run(20)
     assert swarm.wanted() == 2
@@ -319,7 +320,7 @@ def test_a_function_with_exiting_replicas_is_reported_once_and_started_rarely() 
 def test_quick_recycling_isnt_taken_for_failure() -> None:
     swarm = Swarm(add_function(4))
     swarm.run()
-    swarm.update_function(failing="replicas end: exit code 137")  # a person has killed a replica
+    swarm.update_function(conditions=causes("exiting", "exit code 137"))  # somebody has killed one
     for ended in range(60):
         swarm.metrics["add"] = {"free": 0, "queued": 9, "calls": ended}
         swarm.run()
@@ -369,7 +370,12 @@ def test_a_limit_that_makes_calls_wait_is_logged_once() -> None:
 
 def test_replicas_that_cannot_be_scheduled_are_reported_as_the_limit() -> None:
     swarm = Swarm(
-        add_function(20, running=3, scale=ScalePolicy(max=20), problem="no suitable node")
+        add_function(
+            20,
+            running=3,
+            scale=ScalePolicy(max=20),
+            conditions=causes("missing", "no suitable node"),
+        )
     )
     swarm.metrics["add"] = {"queued": 5, "inflight": 3, "busy": 3, "free": 0}
     swarm.run(SATURATED_AFTER_S + 1)

@@ -9,6 +9,7 @@ import pytest
 
 from funker.backends.models import Measurement, ReplicaReading
 from funker.protocol.anchors.usage import Sample
+from funker.protocol.conditions import causes
 from funker.protocol.status import FunctionStatus
 from funker.spec import ScalePolicy
 from funker.spec.adoption.settings import Adoption
@@ -61,7 +62,7 @@ class MeasuredSwarm(Swarm):
 
     @property
     def conditions(self):
-        return [each.says for each in diagnose_functions({"app": self.status})["app"]]
+        return [each.message for each in diagnose_functions({"app": self.status})["app"]]
 
 
 @pytest.mark.parametrize(("burn_s", "steps"), [(60, []), (120, [2, 1])])
@@ -135,7 +136,7 @@ def test_replicas_that_overload_has_ended_all_at_once_are_not_scaled_down():
     swarm = MeasuredSwarm().use(2, 300)
     swarm.tasks["app"] = []
     swarm.stuck.add("app")
-    swarm.fields["app"] |= dict.fromkeys(("problem", "failing"), "replicas end: exit 137")
+    swarm.fields["app"]["conditions"] = causes("exiting", "replicas end: exit 137")
     assert swarm.run(30).counts == {"app": 4}
 
 

@@ -17,7 +17,7 @@ DRAINING = "2 calls wait, because a replica is stopping, and its replacement isn
 
 def message(status):
     (condition,) = diagnose_functions({"shop": status})["shop"]
-    return condition.says
+    return condition.message
 
 
 @pytest.mark.parametrize(

@@ -5,6 +5,7 @@ import json
 
 import pytest
 
+from funker.protocol.conditions import causes
 from funker.reconciler.commands import SetReplicas
 from funker.reconciler.planner import Planner
 from funker.spec import ScalePolicy
@@ -58,9 +59,9 @@ def test_an_inactive_function_wakes_when_its_hours_begin_and_idles_after_they_en
 
 
 def test_an_unprotected_volume_keeps_a_function_awake_but_does_not_wake_it():
-    assert Fleet(has_unprotected_volume=True).run_until(290).writes == []
-    fleet = Fleet(has_unprotected_volume=True, wanted=1, running=1).run_until(149)
-    fleet.function = deployed(fleet.function, has_unprotected_volume=False)
+    assert Fleet(conditions=causes("unprotected", "no holder")).run_until(290).writes == []
+    fleet = Fleet(conditions=causes("unprotected", "no holder"), wanted=1, running=1).run_until(149)
+    fleet.function = deployed(fleet.function, conditions=())
     assert fleet.run_until(290).writes == [(150 + IDLE_S, 0)]
 
 

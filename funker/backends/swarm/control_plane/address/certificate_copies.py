@@ -16,15 +16,15 @@ from funker.backends.swarm.services import components
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.placement import eligible_nodes, hostname
 from funker.progress_log import report_progress
-from funker.protocol.status import HealthReport
+from funker.protocol.conditions import Condition
 
 _COPY_TIMEOUT_S = 60.0
 _POLL_INTERVAL_S = 1.0
 
 
-def health_reports(engine: Engine, sync: Service) -> list[HealthReport]:
+def conditions(engine: Engine, sync: Service) -> list[Condition]:
     problem = _problem(engine, sync, task_request.get)
-    return [HealthReport("certificates", why=problem, hint=f"see {_logs(sync)}")] if problem else []
+    return [Condition("bad", "certificates", problem, f"see {_logs(sync)}")] if problem else []
 
 
 def wait(engine: Engine) -> None:

@@ -29,7 +29,7 @@ from funker.backends.swarm.services.saved_counts import resumed_spec
 from funker.backends.swarm.services.service_reader import desired_replicas, is_updating
 from funker.backends.swarm.storage.error_log import ErrorLog
 from funker.backends.swarm.volumes.record import COMPONENT_LABELS
-from funker.protocol.status import HealthReport
+from funker.protocol.conditions import Condition
 from funker.telemetry.function_conditions import DOWN_THRESHOLD_S
 
 CHECK_INTERVAL_S = 5.0
@@ -76,14 +76,14 @@ def gateway_addresses(engine: Engine) -> list[str]:
 
 def outages(
     service: Service, running_on: Collection[str], nodes: Sequence[Node]
-) -> Iterator[HealthReport]:
-    """Yield a report for each home node that isn't in `running_on`. Pure."""
+) -> Iterator[Condition]:
+    """Yield a condition for each home node that isn't in `running_on`. Pure."""
     label = homes.label_of(service)
     is_gateway = components.component_of(service) == "gateway"
     count, wanted = len(label.nodes(nodes)), desired_replicas(service["Spec"]) or 0
     if not is_gateway and count < wanted:
         why = f"Caddy has {count} of {wanted} nodes for HTTPS"
-        yield HealthReport("address", why=why, hint="`funker up` chooses others")
+        yield Condition("bad", "address", why, "`funker up` chooses others")
     for node in label.nodes(nodes):
         if node["ID"] in running_on:
             continue
@@ -100,7 +100,7 @@ def outages(
         address = "the gateway's address" if is_gateway else "the HTTPS address"
         # Only a restart needs the delay of the warning, which begins again with each reconciler.
         age_s = DOWN_THRESHOLD_S if node_state(node) in ("down", "drain") else 0.0
-        yield HealthReport("address", why=f"{address} on {name} is down", hint=hint, age_s=age_s)
+        yield Condition("bad", "address", f"{address} on {name} is down", hint, age_s=age_s)
 
 
 def _tasks_hint(service: Service) -> str:
@@ -108,20 +108,20 @@ def _tasks_hint(service: Service) -> str:
 
 
 class AddressKeeper:
-    """Runs in its own thread. Other threads may call `health_reports` and `close`."""
+    """Runs in its own thread. Other threads may call `conditions` and `close`."""
 
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
         self._errors = ErrorLog(engine)
         self._closing = threading.Event()
         #: Each current problem, and the monotonic time at which it began.
-        self._problems: dict[HealthReport, float] = {}
+        self._problems: dict[Condition, float] = {}
         self._next_return_at = 0.0
         self._stranded = stranded_tasks.StrandedTasks(engine)
         #: The tasks that have responded, by service ID. More probes would fill the access log.
         self._responded: dict[str, set[str]] = {}
 
-    def health_reports(self) -> list[HealthReport]:
+    def conditions(self) -> list[Condition]:
         now = time.monotonic()
         return [report.aged_by(now - since) for report, since in self._problems.items()]
 
@@ -156,7 +156,7 @@ class AddressKeeper:
             for component, service in controller.items()
             if component in homes.COMPONENTS and components.ports(service)
         }
-        reports: list[HealthReport] = []
+        reports: list[Condition] = []
         with self._errors.attempt("keep the controller with its volumes"):
             keep_volumes(engine, controller)
         if "gateway" in published:
@@ -164,15 +164,15 @@ class AddressKeeper:
         for service in published.values():
             reports += outages(service, self._serving_nodes(service), engine.api.nodes())
         if sync := controller.get(components.CADDY_SYNC):
-            reports += certificate_copies.health_reports(engine, sync)
+            reports += certificate_copies.conditions(engine, sync)
         issuer = controller.get("caddy-issuer")
         if issuer and not homes.running_tasks(Services(engine).tasks(issuer)):
             why = "certificates are neither ordered nor renewed, because the issuer is down"
-            reports.append(HealthReport("certificates", why=why, hint=_tasks_hint(issuer)))
+            reports.append(Condition("bad", "certificates", why, _tasks_hint(issuer)))
         now = time.monotonic()
-        began_at = {report.why: since for report, since in self._problems.items()}
+        began_at = {report.message: since for report, since in self._problems.items()}
         self._problems = {
-            report._replace(age_s=0.0): min(began_at.get(report.why, now), now - report.age_s)
+            report._replace(age_s=0.0): min(began_at.get(report.message, now), now - report.age_s)
             for report in reports
         }
 

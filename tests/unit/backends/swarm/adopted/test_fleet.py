@@ -10,7 +10,7 @@ from funker.backends.swarm.adopted.fleet import FAST_POLL_INTERVAL_S, AdoptedFle
 from funker.backends.swarm.services.adoption_records import ADOPTIONS
 from funker.backends.swarm.services.service_reader import desired_replicas
 from funker.backends.swarm.services.store import SwarmStore
-from funker.backends.swarm.volumes.keeper import STARTING, Keeper
+from funker.backends.swarm.volumes.keeper import UNCHECKED, Keeper
 from funker.spec.adoption.record import AdoptionRecord
 from tests.unit.backends.swarm.fake_swarm import FakeSwarm
 
@@ -79,7 +79,7 @@ def test_no_count_is_written_after_a_change_that_was_not_observed(service, fleet
 def test_a_service_does_not_wake_before_its_volumes_are_checked(service, fleet):
     assert not fleet.has_volumes
     service["Spec"] = spec(replicas=0, Mounts=[VOLUME])
-    assert fleet.observe().services[0].adopted.unheld == STARTING
+    assert fleet.observe().services[0].adopted.unheld == UNCHECKED.message
     assert fleet.has_volumes
     with pytest.raises(BackendError, match="haven't been checked"):
         fleet.scale("web", 1)

@@ -12,6 +12,7 @@ from funker.backends.swarm.adopted.leaving import (
 from funker.backends.swarm.adopted.reader import SwarmLayout, adopted_function, describe
 from funker.backends.swarm.services.ownership import Ownership
 from funker.backends.swarm.services.service_reader import is_locked
+from funker.protocol.conditions import causes
 from funker.protocol.upstreams import PROVIDER_TIMEOUT_S
 from funker.spec.adoption.settings import read_adoptions
 
@@ -142,4 +143,4 @@ def test_a_service_whose_tasks_are_no_longer_restarted_is_failing(desired, state
     status = {"State": state, "Err": "exit 1", "Timestamp": created}
     tasks = [RUNNING | {"CreatedAt": created, "DesiredState": desired, "Status": status}]
     function = observe(LeavingServices(), 0, SLEEPS, 1, tasks=tasks)
-    assert (function.problem, function.failing) == (problem, problem)
+    assert function.conditions == causes("exiting", problem)

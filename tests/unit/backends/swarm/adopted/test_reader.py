@@ -3,6 +3,7 @@
 import pytest
 
 from funker.backends.swarm.adopted.reader import adopted_function, describe
+from funker.protocol.conditions import summary
 from funker.spec.adoption.settings import read_adoptions
 from tests.unit.backends.swarm.adopted.test_leaving import LAYOUT, RUNNING, SLEEPS, service_of, spec
 from tests.unit.reconciler.adopted.test_supervisor import Swarm
@@ -25,7 +26,7 @@ def test_a_published_port_keeps_a_service_awake(ports, problem, writes):
     service = service_of(service_spec)
     adoption = read_adoptions([describe(service, LAYOUT)], {"proxy"})["web"]
     function = adopted_function(service, adoption, [RUNNING], LAYOUT)
-    assert function.problem.partition(".")[0] == problem
+    assert summary(function.conditions).partition(".")[0] == problem
     assert Swarm(web=adoption).run(100).writes == writes
 
 

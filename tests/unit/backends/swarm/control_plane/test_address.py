@@ -110,7 +110,7 @@ def test_only_a_home_without_a_replica_is_reported(component, running, down, hin
     published = service(component)
     reports = keeper.outages(published, running, nodes(homes.label_of(published), "a", down))
     for report, hint in zip(reports, hints, strict=True):
-        assert report.why.endswith("address on a is down")
+        assert report.message.endswith("address on a is down")
         assert hint in report.hint
 
 
@@ -122,7 +122,7 @@ def swarm():
 
 def test_a_caddy_whose_node_has_left_is_reported():
     (report,) = keeper.outages(service("caddy"), "", nodes(homes.HTTPS_NODE, ""))
-    assert report.why == "Caddy has 0 of 1 nodes for HTTPS"
+    assert report.message == "Caddy has 0 of 1 nodes for HTTPS"
 
 
 def test_an_interrupted_return_leaves_no_replica_and_no_restriction(swarm, monkeypatch):
@@ -198,7 +198,7 @@ def test_an_address_is_down_from_the_loss_of_its_node_until_it_responds(
         swarm.nodes[0]["Status"]["State"] = node
         monkeypatch.setattr(keeper.serving, "responds", lambda *_: responds)
         addresses._check()
-        return [report.age_s for report in addresses.health_reports()]
+        return [report.age_s for report in addresses.conditions()]
 
     Services(swarm.engine).create(service(component)["Spec"])
     swarm.nodes[0]["Spec"]["Labels"] = dict([homes.label_of(service(component))])

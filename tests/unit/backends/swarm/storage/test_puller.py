@@ -6,7 +6,7 @@ import pytest
 
 from funker.backends.swarm.services import node_images
 from funker.backends.swarm.storage.puller import ImagePuller
-from funker.protocol.status import HealthReport
+from funker.protocol.conditions import messages_of
 from tests.unit.backends.swarm.fake_swarm import FakeSwarm
 
 IMAGE = "registry.example/add@sha256:" + "a" * 64
@@ -65,14 +65,16 @@ def test_a_node_is_reported_after_three_failed_pulls_and_until_one_succeeds(swar
     puller = puller_of(swarm)
     for now in (0, 9, 10, 29):
         puller.pull_missing(now)
-    assert (pulls(swarm), puller.health_reports()) == (2, [])
+    assert (pulls(swarm), puller.conditions()) == (2, [])
     puller.pull_missing(30)
-    assert puller.health_reports() == [HealthReport("pull", why="two")]
+    assert messages_of(puller.conditions(), "pull") == [
+        "images of functions can't be pulled on two"
+    ]
 
     swarm.task_overrides = {}
     puller.pull_missing(105)
     puller.pull_missing(106)
-    assert puller.health_reports() == []
+    assert puller.conditions() == []
 
 
 def test_while_the_registry_is_down_one_pull_shows_which_nodes_have_the_image(swarm):
@@ -81,4 +83,4 @@ def test_while_the_registry_is_down_one_pull_shows_which_nodes_have_the_image(sw
     for now in (0, 1000, 2000):
         puller.pull_missing(now)
     assert [node_images.has_image(node, IMAGE) for node in swarm.nodes] == [True, False]
-    assert (pulls(swarm), puller.health_reports()) == (1, [])
+    assert (pulls(swarm), puller.conditions()) == (1, [])

@@ -32,6 +32,7 @@ from funker.backends.swarm.volumes.survey import Survey
 from funker.migrations.swarm import volumes as migration
 from funker.migrations.swarm.saved_counts import convert_counts
 from funker.progress_log import progress_handler
+from funker.protocol.conditions import summary
 from funker.spec import FunctionSpec, canary
 from tests.unit.backends.swarm.fake_swarm import CREATED, FakeSwarm
 
@@ -136,6 +137,10 @@ class VolumeSwarm(FakeSwarm):
         for mount in self.spec(name)["TaskTemplate"]["ContainerSpec"]["Mounts"]:
             self.output = f"{mount['Source']} {self.stamp}"
             yield from super()._log_frames(name)
+
+
+def unheld_message(swarm):
+    return unheld.message if (unheld := swarm.keeper.unheld["app"]) else ""
 
 
 @pytest.fixture
@@ -436,7 +441,7 @@ def test_only_a_users_own_command_runs_on_an_empty_home(swarm, emptied):
         ServiceEdit(swarm.engine, service).verify()
     assert emptied.restart("app") == 0
     emptied.scale("app", 0)
-    assert all("empty home" in function.problem for function in emptied.functions())
+    assert all("empty home" in summary(function.conditions) for function in emptied.functions())
     assert claimed_for_exec(swarm.engine, service)["ID"] == service["ID"]
     swarm.play("down")
     with pytest.raises(VolumeUnavailable, match="on b, which is down"):
@@ -709,7 +714,7 @@ def test_a_volume_without_a_holder_or_a_birth_time_is_reported(swarm, change, pr
     vars(swarm).update(change)
     swarm.run(app(), "b")
     swarm.play()
-    assert re.search(problem, swarm.keeper.unheld["app"])
+    assert re.search(problem, unheld_message(swarm))
     assert swarm.allowed() == "b"
 
 
@@ -722,7 +727,7 @@ def test_a_volume_with_a_placeholder_is_either_held_or_reported(swarm, kind, fie
     swarm.run(spec, "b")
     swarm.play()
     assert bool(swarm.held()) == (field == "Service.Name")
-    assert ("give it a fixed name" in swarm.keeper.unheld["app"]) == (not swarm.held())
+    assert ("give it a fixed name" in unheld_message(swarm)) == (not swarm.held())
     swarm.keeper.require_checked(swarm.spec())  # one that is asleep already can still wake
 
 
@@ -790,7 +795,7 @@ def test_a_replica_that_is_still_stopping_does_not_hide_the_obstacle(swarm, even
     swarm.play(event)
     swarm._find("app")["ServiceStatus"] = {"RunningTasks": 1, "DesiredTasks": 1}
     (function,) = Swarm(swarm.engine).functions()
-    assert (function.running, "is on b" in function.problem) == (1, is_reported)
+    assert (function.running, "is on b" in summary(function.conditions)) == (1, is_reported)
 
 
 @pytest.mark.parametrize(

@@ -11,6 +11,7 @@ from funker.protocol.errors import ProtocolError
 from funker.protocol.retry_policy import CallPolicy
 from funker.protocol.status import FunctionStatus
 from funker.router.core.functions.catalogue import Catalogue, ReconcilerReports
+from tests.conditions import reported
 
 ADD: dict[str, Any] = {
     "names": ["add"],
@@ -19,9 +20,6 @@ ADD: dict[str, Any] = {
     "image": "add:1",
     "created": 5.0,
     "routed": True,
-    "problem": "",
-    "cannot_wake": "",
-    "waits_for_volume": False,
     "nodes_without_data": [],
     "hint": "",
     "usage": {"cores": 0.5, "memory": 1000, "unmeasured": {}},
@@ -78,7 +76,6 @@ def test_a_snapshot_is_parsed_into_a_catalogue_and_the_functions_status_fields()
         "policy": ADD["calls"],
         "version": 0,
         "digest": "",
-        "warned": False,
         "sleeps": False,
         "timeout_s": 0.0,
     }
@@ -121,9 +118,9 @@ def test_missing_fields_have_defaults_and_unknown_fields_are_ignored() -> None:
     (tag,) = reports.update(snapshot_body(add={"names": [], "colour": "blue"}), 1.0).access_tags
     policy = {"idempotent": False, "retries": 0, "backoff": 0.2, "max_inflight": None}
     policy["max_body"] = 16 * 1024 * 1024
-    expected = {"wanted": 0, "running": 0, "image": "", "routed": True, "problem": "", "hint": ""}
-    expected |= {"cannot_wake": "", "waits_for_volume": False, "nodes_without_data": []}
-    expected |= {"http": {}, "triggers": {}, "created": 0.0, "version": 0, "warned": False}
+    expected = {"wanted": 0, "running": 0, "image": "", "routed": True, "hint": ""}
+    expected |= {"nodes_without_data": []}
+    expected |= {"http": {}, "triggers": {}, "created": 0.0, "version": 0}
     expected |= {"sleeps": False, "rollout": {}, "adopted": {}, "access_tag": tag}
     expected |= {"timeout_s": 0.0, "digest": "", "updating": False, "rolled_back": ""}
     expected |= {"usage": {}, "sleep_memory": 0, "saturation": ""}
@@ -161,7 +158,7 @@ def test_unrouted_functions_are_listed_separately() -> None:
         snapshot_body(add=ADD, sub={**ADD, "wanted": "2"}),
         snapshot_body(add={**ADD, "running": True}),
         snapshot_body(add={**ADD, "routed": None}),
-        snapshot_body(add={**ADD, "problem": 5}),
+        snapshot_body(add={**ADD, "conditions": [{"level": "note", "kind": "missing", "says": 5}]}),
         snapshot_body(add={**ADD, "scaling": "up"}),
         snapshot_body(add={**ADD, "calls": None}),
         snapshot_body(add={**ADD, "calls": {"idempotent": 1}}),
@@ -179,3 +176,10 @@ def test_an_invalid_snapshot_is_refused_and_changes_nothing(body: bytes) -> None
     with pytest.raises(ProtocolError, match="SNAPSHOT: not a catalogue"):
         reports.update(body, 2.0)
     assert (reports.received_at, reported_fields(reports, "add")["running"]) == (1.0, 1)
+
+
+@pytest.mark.parametrize("fields", [reported(volume="it is gone"), {"waits_for_volume": True}])
+def test_a_function_waits_for_its_volume_with_this_and_the_previous_reconciler(fields) -> None:
+    reports = ReconcilerReports()
+    assert reports.update(snapshot_body(add=ADD | fields), 1.0).without_volume == {"add"}
+    assert reports.update(snapshot_body(add=ADD), 2.0).without_volume == set()
