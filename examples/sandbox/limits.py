@@ -1,4 +1,4 @@
-"""The limits of runs, results and sessions. docs/reference/sandbox.md lists them for users."""
+"""The limits of runs, results and sessions. README.md lists them for users."""
 
 import os
 

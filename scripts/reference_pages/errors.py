@@ -23,7 +23,7 @@ def page() -> str:
         "Retrying is safe if the function never started. For codes without *always*, check the "
         "error's field `retry_safe`.",
         "The gateway has more codes: `address_not_allowed` (status 403) and `rate_limited` (status "
-        "429) from [admission policies](http.md#admission-policies), "
+        "429) from [admission policies](../guides/http.md#restricting-clients), "
         "`headers_too_large` (status 431, see the "
         "[limits](../limits.md#payload-sizes)), and `bad_event` (status 400) for an invalid event.",
         "## Exit statuses",

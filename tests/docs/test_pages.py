@@ -28,7 +28,7 @@ from tests.waiting import WAIT_TIMEOUT_S
 
 SOURCE_DIRS = (ROOT / "funker", ROOT / "runtime" / "python")
 FIRST_PAGES = (ROOT / "README.md", TUTORIAL)
-STREAMS = ROOT / "docs" / "reference" / "streams.md"
+STREAMS = ROOT / "docs" / "guides" / "calling.md"
 TROUBLESHOOTING = ROOT / "docs" / "guides" / "troubleshooting.md"
 
 

@@ -17,8 +17,9 @@ from funker_runtime.sdk.validation.typed_parameters import TypedParameters
 from tests.docs import pages
 
 TOOLS = Path(__file__).parent / "typed_tools"
-GUIDE = (pages.ROOT / "docs/reference/openapi.md").read_text("utf-8")
-HANDLER, PROGRAM = re.findall(r"```python.*?\n(.*?)```", GUIDE, re.DOTALL)
+GUIDE = (pages.ROOT / "docs/guides/http.md").read_text("utf-8")
+EXAMPLE = GUIDE.partition("## OpenAPI")[2]
+HANDLER, PROGRAM = re.findall(r"```python.*?\n(.*?)```", EXAMPLE, re.DOTALL)
 PRIVATE = {
     "orders": """
         import datetime, funker

@@ -11,7 +11,7 @@ import pytest
 from tests.journeys.conftest import Platform
 from tests.journeys.sandbox import Sandbox, send
 
-GUIDE = Path(__file__).resolve().parents[2] / "docs/reference/sandbox.md"
+GUIDE = Path(__file__).resolve().parents[2] / "examples/sandbox/README.md"
 MIB = 1 << 20
 #: The limits in the guide's tables, in their base units, by the beginning of the row's text.
 LIMITS = {

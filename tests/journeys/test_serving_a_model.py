@@ -1,6 +1,7 @@
-"""The guide to serving a model works as written, with the model from Hugging Face."""
+"""The example that serves a model works as its README says, with the model from Hugging Face."""
 
 import os
+import shutil
 import subprocess
 import sys
 
@@ -10,24 +11,21 @@ import funker
 from tests.command_line import COMMAND_TIMEOUT_S
 from tests.docs import pages
 
-GUIDE = (pages.ROOT / "docs/guides/models.md").read_text("utf-8")
-#: The guide with the blocks that the tests of the manual leave out.
-(SECTION,) = pages.sections(GUIDE.replace("<!-- needs=index -->\n", ""))
+EXAMPLE = pages.ROOT / "examples/embed"
+(SECTION,) = pages.sections((EXAMPLE / "README.md").read_text("utf-8"))
 
 
 @pytest.fixture(scope="module")
 def printed(local_platform, tmp_path_factory):
-    """Follows the guide, and returns what its program has printed."""
+    """Follows the README, and returns what its program has printed."""
     directory = tmp_path_factory.mktemp("reader")
+    shutil.copytree(EXAMPLE, directory / "examples/embed")
     packages = tmp_path_factory.mktemp("packages")
     env = {**os.environ, "PYTHONPATH": str(packages), "HF_HOME": str(directory / "hub")}
     env["PATH"] = f"{packages}/bin:{env['PATH']}"
     *steps, program = SECTION.steps
     for step in steps:
-        if isinstance(step, pages.Write):
-            (directory / step.path).parent.mkdir(exist_ok=True)
-            (directory / step.path).write_text(step.text)
-        elif step.command.startswith("funker "):
+        if step.command.startswith("funker "):
             *words, source = step.command.split()[1:]
             done = local_platform.funker.ok(
                 *words, directory / source, timeout=10 * COMMAND_TIMEOUT_S

@@ -23,7 +23,7 @@ from funker_runtime.sdk.wrapping import prepare_handler
 
 TOOLS = Path(__file__).parent / "typed_tools"
 PINNED = Path(__file__).parent / "mcp_clients" / "fastmcp.txt"
-#: The deliberate differences, which docs/reference/mcp.md lists: the handler, and its arguments.
+#: The deliberate differences, which docs/guides/mcp.md lists: the handler, and its arguments.
 DIFFERENCES = [
     ("optional_bytes", {"data": "data:text/plain;base64,aGk="}),
     ("dataclass", {"city": "Oslo"}),

@@ -151,7 +151,7 @@ ERRORS = (
         **_LOST_CALL,
     ),
     ErrorExcuse(
-        page="reference/streams.md",
+        page="guides/calling.md",
         sentence="If the function fails after the first part, the status has already been sent. "
         "The response then breaks off",
         faults=[kinds.REPLICA, kinds.WORKER],
@@ -349,10 +349,9 @@ RESET_METRICS = Excuse(
 )
 #: For `seconds` after a deadlock, which includes a margin of 30 s.
 PAST_DEADLOCK = Excuse(
-    page="reference/calling.md",
-    sentence="For the next ten minutes, the router keeps replicas free for the oldest chain of "
-    "calls. So the chains end one after another, and no more calls fail. But the functions respond "
-    "more slowly, and `funker ls` names them.",
+    page="guides/calling.md",
+    sentence="For the next ten minutes, it keeps replicas free for the oldest chain of calls, so "
+    "the functions respond more slowly, and `funker ls` names them.",
     seconds=630.0,
 )
 

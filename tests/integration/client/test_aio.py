@@ -15,7 +15,7 @@ from funker.client.transport import event_loop
 from tests.limits import NEVER_S
 from tests.waiting import SHORT_TIMEOUT_S
 
-GUIDE = Path(__file__).parents[3] / "docs" / "reference" / "calling.md"
+GUIDE = Path(__file__).parents[3] / "docs" / "guides" / "calling.md"
 WORK = """
     import os, time
     from reporting import report
@@ -67,6 +67,12 @@ def test_concurrent_calls_of_a_loop_share_one_connection(start_replicas, router,
 def test_the_guides_example_works(start_replicas, router, capsys):
     router.start()
     start_replicas(name="add", **{**EIGHT_SLOTS, "code": "def handle(x, y): return x + y"})
+
+    async def until_deployed():
+        async with funker.aio.Client() as client:
+            await until_free(client, "add")
+
+    asyncio.run(until_deployed())
     section = GUIDE.read_text().partition("## From asyncio")[2]
     exec(section.partition("```python\n")[2].partition("```")[0], {})
     assert capsys.readouterr().out == f"3\n{list(range(1, 11))}\n7\n11\n"
