@@ -1,6 +1,6 @@
 """The access log (`funker up --access-log`): one line of JSON per request, on standard output.
 
-docs/reference/monitoring.md shows the fields. The query isn't logged, as it may contain secrets.
+docs/guides/metrics.md shows the fields. The query isn't logged, as it may contain secrets.
 """
 
 from __future__ import annotations

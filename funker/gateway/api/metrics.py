@@ -2,7 +2,7 @@
 
 Another key gets those of the functions that it may call.
 
-docs/reference/monitoring.md lists them. FUNKER_OPENFAAS_METRICS=1 adds four metrics for OpenFaaS's
+docs/guides/metrics.md lists them. FUNKER_OPENFAAS_METRICS=1 adds four metrics for OpenFaaS's
 dashboards.
 """
 

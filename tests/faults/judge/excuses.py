@@ -359,7 +359,7 @@ PAST_DEADLOCK = Excuse(
 
 #: If the reconciler is killed within `seconds` of sending a message.
 REPEATED_MESSAGE = Excuse(
-    page="reference/notifications.md",
+    page="guides/monitoring.md",
     sentence="A restart loses no message, and repeats at most one.",
     faults=[kinds.RECONCILER, kinds.AGENT, kinds.NODE_LOSS, kinds.DRAIN],
     seconds=5.0,
@@ -367,16 +367,16 @@ REPEATED_MESSAGE = Excuse(
 #: By kind, the problems that may be reported again without a resolution in between.
 REPEATED_PROBLEMS = {
     "jobs": Excuse(
-        page="reference/notifications.md",
+        page="guides/monitoring.md",
         sentence="Further failures are reported at most once an hour.",
     ),
     "rollback": Excuse(
-        page="reference/notifications.md",
+        page="guides/monitoring.md",
         sentence="Automatic rollbacks, once each and without a resolution.",
     ),
 }
 #: An outage needs no resolution if the problem returns.
 RECURRING_PROBLEM = Excuse(
-    page="reference/notifications.md",
+    page="guides/monitoring.md",
     sentence="it is resolved after it has been absent for | 5 minutes",
 )

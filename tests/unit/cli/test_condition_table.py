@@ -25,7 +25,7 @@ from funker.telemetry.latency_regression import Latency
 from tests.conditions import failure, reported
 from tests.unit.cli.fake_backend import EmptyJobService
 
-MANUAL = Path(__file__).parents[3] / "docs" / "reference" / "monitoring.md"
+MANUAL = Path(__file__).parents[3] / "docs" / "guides" / "metrics.md"
 PLACES = ("commands", "dashboard", "funker_condition", "funker_problem", "notifications")
 ASLEEP = {"wanted": 0, "running": 0, "scaling": {"min": 0}}
 
