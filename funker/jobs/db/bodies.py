@@ -1,8 +1,9 @@
-"""Stores large inputs and results apart from their jobs, whose rows are rewritten at each change.
+"""Stores large inputs and results apart from jobs and steps, whose rows each change rewrites.
 
 Invariants:
 - A body consists of chunks, which never change. A job's input or result is a single chunk.
-- A body stays as long as a job refers to it, and at least until its `kept_until`.
+- A body stays as long as a job refers to it, and at least until its `kept_until`. A step's
+  reference counts as its job's.
 - Whoever adds a reference to an existing body, or deletes a body, has locked the body's row.
 """
 
@@ -33,7 +34,6 @@ IS_UNREFERENCED = ~sa.exists().where(body_references.c.body == bodies.c.id)
 
 _insert_body = Prepared(bodies.insert())
 _insert_chunk = Prepared(chunks.insert())
-_insert_reference = Prepared(body_references.insert())
 _select_data = Prepared(sa.select(chunks.c.data).where(chunks.c.body == sa.bindparam("id")))
 
 
@@ -64,21 +64,26 @@ def insert(database: Database, id: str, data: bytes) -> None:
     database.execute(_insert_chunk, body=id, start=0, data=data)
 
 
-def refer(database: Database, job: str, id: str) -> None:
-    """Record that a job refers to a body of the same transaction."""
-    database.execute(_insert_reference, job=job, body=id)
+def refer(database: Database, job: str, id: str, data: bytes | None) -> None:
+    """Keep an input or a result, if it has an ID, and the files in it as long as the job."""
+    if id:
+        _add_references(database, job, [id])
+    if data and file_references.MARKER in data:
+        for handles in batched(file_references.handles_in(data), _BATCH_SIZE):  # noqa: B911
+            _add_references(database, job, lock(database, bodies.c.handle.in_(handles)))
 
 
-def refer_to_files(database: Database, job: str, body: bytes | None) -> None:
-    """Keep the files in an input or a result as long as the job. Ignores those that are gone."""
-    if not body or file_references.MARKER not in body:
-        return
+def lock(database: Database, condition: sa.ColumnElement[bool]) -> list[str]:
+    """Return the IDs of these bodies, which no other process can delete until the commit."""
+    query = sa.select(bodies.c.id).where(condition).with_for_update(read=True)
     with database.transaction() as connection:
-        for handles in batched(file_references.handles_in(body), _BATCH_SIZE):  # noqa: B911
-            found = sa.select(bodies.c.id).where(bodies.c.handle.in_(handles))
-            ids = connection.scalars(found.with_for_update(read=True))
-            if rows := [{"job": job, "body": id} for id in ids]:
-                connection.execute(database.insert(body_references).on_conflict_do_nothing(), rows)
+        return [*connection.scalars(query)]
+
+
+def _add_references(database: Database, job: str, ids: Iterable[str]) -> None:
+    if rows := [{"job": job, "body": id} for id in ids]:
+        with database.transaction() as connection:
+            connection.execute(database.insert(body_references).on_conflict_do_nothing(), rows)
 
 
 def read(database: Database, id: str) -> bytes | None:

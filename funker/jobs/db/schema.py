@@ -205,6 +205,8 @@ steps = sa.Table(
     # The step's result, or the value of the signal.
     sa.Column("answer", sa.LargeBinary),
     sa.Column("answer_type", sa.Text, nullable=False),
+    # The row of `bodies` with a large result. `answer` is then null.
+    sa.Column("answer_id", sa.String(32), nullable=False, server_default=""),
     sa.Column("error", sa.Text, nullable=False),
     sa.Column("begun_at", sa.Double, nullable=False),
     sa.Column("ended_at", sa.Double),

@@ -43,8 +43,8 @@ def wake_paused(database: Database, id: str, now: float) -> None:
 def wake_parent(database: Database, child: str, now: float) -> None:
     """Record the end of a job in the steps that wait for it, and resume jobs whose wait can end.
 
-    A result is copied at once, because the child may be removed before its parent resumes. After a
-    failure the step only becomes due, so that a retry of the child counts until then.
+    The step gets a result at once, because the child may be removed before its parent resumes.
+    After a failure the step only becomes due, so that a retry of the child counts until then.
     """
     with database.transaction():
         for id, name in database.execute(_select_awaiting, of_child=child):
@@ -57,10 +57,11 @@ def _end_step(database: Database, id: str, name: str, child: str, now: float) ->
         return
     parent = locked[0]
     success = result_sizes.child_success(database, id, name, child)
-    columns = success or {"until": now}
+    answer_id = success.get("answer_id", "")
+    columns = success | {"answer": None} if answer_id else success or {"until": now}
     if not (updated := database.execute(_update_step, of_job=id, of_name=name, **columns)):
         return
-    bodies.refer_to_files(database, id, success.get("answer"))
+    bodies.refer(database, id, answer_id, success.get("answer"))
     if parent.state != "waiting":
         return
     group = updated[0].wait_group

@@ -243,6 +243,7 @@ _is_finished_step = sa.and_(
 #: A workflow that has finished a step or started a child must get to its end, or to compensation.
 _is_halfway = sa.exists().where(steps.c.job == _c.id, _is_finished_step | (steps.c.kind == "child"))
 _is_replaceable = WAITS_FOR_ATTEMPT & ~_is_halfway
+_reference = sa.tuple_(body_references.c.job, body_references.c.body)
 _job_columns = [_c[name] for name in Job._fields]
 _without_bodies = [
     sa.null().label(column.name) if column.name in ("body", "answer") else column
@@ -498,11 +499,10 @@ class Store(Database):
                     is None
                 )
             if job.answer_id:  # the response of an earlier attempt
-                bodies.release(self, body_references.c.body == job.answer_id)
+                bodies.release(self, _reference == (job.id, job.answer_id))
             if answer.id:
                 bodies.insert(self, answer.id, ended.answer or b"")
-                bodies.refer(self, job.id, answer.id)
-            bodies.refer_to_files(self, job.id, ended.answer)
+            bodies.refer(self, job.id, answer.id, ended.answer)
             self.add(follow_ups, now)
             concurrency_keys.admit(self, job.function, job.share, now)
             if ended.state in FINAL:
@@ -588,8 +588,7 @@ class Store(Database):
         }  # fmt: skip
         ended = (_c.id.in_(ids), _c.state.in_(FINAL))
         with self.transaction() as connection:
-            results = sa.select(_c.answer_id).where(*ended)
-            bodies.release(self, body_references.c.body.in_(results))
+            bodies.release(self, _reference.in_(sa.select(_c.id, _c.answer_id).where(*ended)))
             connection.execute(steps.delete().where(_of_jobs(*ended), _must_rerun))
             unsuccessful = (steps.c.state == State.DEAD) | steps.c.is_cancelled
             connection.execute(
@@ -825,13 +824,11 @@ class Store(Database):
             id: str | None = None
             while id is None:  # retry if the conflicting job was deleted in the meantime
                 id = next((row.id for row in self.execute(self._insert, **values)), None)
-                if id and body.id:
-                    if identity not in stored:
-                        bodies.insert(self, body.id, job.body)
-                        stored[identity] = body
-                    bodies.refer(self, id, body.id)
+                if id and body.id and identity not in stored:
+                    bodies.insert(self, body.id, job.body)
+                    stored[identity] = body
                 if id:
-                    bodies.refer_to_files(self, id, job.body)
+                    bodies.refer(self, id, body.id, job.body)
                 if id and job.debounce:
                     self._supersede(job._replace(id=id), now)
                 id = id or connection.execute(_select_duplicate(job)).scalar()

@@ -10,6 +10,7 @@ import sqlalchemy as sa
 from funker.jobs.db import bodies
 from funker.jobs.db.database import Database
 from funker.jobs.db.prepared import Prepared
+from funker.jobs.db.schema import bodies as body_rows
 from funker.jobs.db.schema import jobs, steps
 
 #: Limit on the total size of a job's child results, which each call of its handler keeps in memory.
@@ -37,12 +38,15 @@ def child_success(database: Database, id: str, name: str, child: str) -> dict[st
     if not (rows := database.execute(_select_result, id=child)):
         return {}
     answer, answer_id, answer_type, ended_at = rows[0]
-    if answer_id and (answer := bodies.read(database, answer_id)) is None:
-        return {}
+    if answer_id:
+        if not bodies.lock(database, body_rows.c.id == answer_id):
+            return {}
+        answer = bodies.read(database, answer_id)
     done = {"state": "done", "until": ended_at, "ended_at": ended_at}
     size = total(database, id, of_children=True) + len(answer or b"")
     if size <= MAX_CHILD_RESULT_BYTES:
-        return done | {"answer": answer, "answer_type": answer_type, "child_bytes": size}
+        result = {"answer": answer, "answer_id": answer_id, "answer_type": answer_type}
+        return done | result | {"child_bytes": size}
     # The parent may never ask for the result, so it is up to its runtime to stop the job.
     message = (
         f"the child job {child} is done, but the results of the job's children would total {size} "

@@ -9,10 +9,11 @@ from pathlib import Path
 import pytest
 import sqlalchemy as sa
 
-from funker.jobs.db import bodies
+from funker.jobs.db import bodies, schema
 from funker.jobs.db.schema import body_references, chunks, jobs, runners
 from funker.jobs.move import transfer
-from funker.jobs.queue import search
+from funker.jobs.queue import journal, search, step_rows, steps
+from funker.jobs.queue.journal import Reached
 from funker.jobs.queue.store import NewJob, State, Store, Transition
 
 NOW = 1_000_000.0
@@ -21,7 +22,10 @@ LARGE = random.Random(1).randbytes(100_000)
 
 def stored_bytes(store: Store) -> int:
     with store.transaction() as connection:
-        return connection.scalar(sa.select(sa.func.sum(sa.func.length(chunks.c.data)))) or 0
+        return sum(
+            connection.scalar(sa.select(sa.func.sum(sa.func.length(column)))) or 0
+            for column in (chunks.c.data, schema.steps.c.answer)
+        )
 
 
 def run(store: Store, id: str, answer: bytes, state: State = State.DONE) -> None:
@@ -83,6 +87,7 @@ def test_a_store_of_version_3_opens_with_the_large_bodies_in_its_rows(store_loca
         connection.exec_driver_sql("CREATE INDEX jobs_by_state ON jobs (state, created_at)")
         for column in ("body_id", "answer_id", "group_id", "group_index", "group_size"):
             connection.exec_driver_sql(f"ALTER TABLE jobs DROP COLUMN {column}")
+        connection.exec_driver_sql("ALTER TABLE steps DROP COLUMN answer_id")
         old.set_metadata("version", "3")
     with closing(Store(store_location)) as store:
         assert store.get_metadata("version") == "3"  # which earlier releases can still use
@@ -114,3 +119,38 @@ def test_a_move_takes_the_bodies_there_and_back(store: Store, tmp_path: Path) ->
             assert (job.body, job.answer) == (LARGE, LARGE[1:])
             assert destination.get_metadata("version") == "4"
             assert stored_bytes(destination) == 2 * len(LARGE) - 1
+
+
+@pytest.mark.parametrize("has_ended", [False, True], ids=["awaited", "ended"])
+@pytest.mark.parametrize("fate", ["removed", "retried"])
+def test_a_parent_shares_the_result_of_its_child_and_keeps_it(
+    store: Store, has_ended: bool, fate: str
+) -> None:
+    (parent,) = store.begin(store.add([NewJob("parent")], NOW), NOW, {})
+    (child,) = store.add([NewJob("child", parent=parent.id)], NOW)
+    actions = [
+        lambda: journal.update(
+            store, parent, NOW, "a", [], [Reached("c", "child", 0, child=child)]
+        ),
+        lambda: run(store, child, LARGE),
+    ]
+    for action in reversed(actions) if has_ended else actions:
+        action()
+    assert stored_bytes(store) == len(LARGE)
+    store.remove([child]) if fate == "removed" else store.restart([child], NOW)
+    (step,), _ = journal.load_page(store, parent, NOW, "b", "")
+    assert (step.answer, stored_bytes(store)) == (LARGE, len(LARGE))
+    store.end(parent, Transition(State.DONE), NOW)
+    store.remove([parent.id])
+    assert stored_bytes(store) == 0
+
+
+def test_the_large_result_of_a_step_is_stored_apart_from_its_row(store: Store) -> None:
+    (job,) = store.begin(store.add([NewJob("parent")], NOW), NOW, {})
+    steps.complete(store, job, NOW, name="a", content_type="a/b", body=LARGE)
+    journal.update(store, job, NOW, "a", [journal.Seen("a", 1, is_cancelled=True)], [])
+    with store.transaction() as connection:
+        assert connection.scalar(sa.select(schema.steps.c.answer)) is None
+    assert [step.answer for step in step_rows.of_job(store, job.id)] == [LARGE]
+    assert step_rows.listing(store, job.id, 0, None, len(LARGE) - 1)[0].is_result_omitted
+    assert stored_bytes(store) == len(LARGE)
