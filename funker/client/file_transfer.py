@@ -9,6 +9,7 @@ import time
 from collections import deque
 from collections.abc import Callable
 from contextvars import copy_context
+from functools import partial
 from typing import IO, TYPE_CHECKING, Any, cast
 
 from funker.client.builtin_request import BuiltinRequest
@@ -30,6 +31,7 @@ Run = Callable[[Call], Result | Error]
 WINDOW_CHUNKS = 4
 #: Allowance for the fields of a request beside its chunk, in bytes.
 FIELDS_BYTES = 4096
+MAX_REQUEST_BYTES = CHUNK_BYTES + FIELDS_BYTES
 #: How long a chunk waits for room in the router's queue, or for the job store.
 RETRY_TIMEOUT_S = 60.0
 RETRY_DELAY_S = 0.2
@@ -39,7 +41,7 @@ ABORT_TIMEOUT_S = 5.0
 
 def default_run() -> Run:
     """Return how this process reaches its controller. Raises `FunkerError`."""
-    return pool.transport().run
+    return partial(pool.ticketed(FILES, MAX_REQUEST_BYTES).run, routed=pool.transport().run)
 
 
 def replaced_run() -> Run | None:

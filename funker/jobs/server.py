@@ -33,6 +33,7 @@ from pathlib import Path
 import uvloop
 
 from funker.client.caller_settings import max_body
+from funker.client.file_transfer import MAX_REQUEST_BYTES
 from funker.client.jobs import max_json_size
 from funker.client.transport.event_loop import LoopTransport
 from funker.jobs import retention
@@ -159,15 +160,20 @@ async def serve(environ: Mapping[str, str]) -> None:
         overview, rollup_store, history, store_thread, router, tickets.outcomes
     )
     files = file_requests.Files(store_thread, Quota(store, environ))
+    transfers, downloads = (
+        BuiltinFunction(name, partial(files.handle, requests), file_requests.SLOTS, limit)
+        for name, requests in (
+            (FILES, file_requests.FILES_REQUESTS),
+            (DOWNLOAD, file_requests.DOWNLOAD_REQUESTS),
+        )
+    )
+    file_tickets = TicketServer(
+        transfers, router=address, max_body=limit, max_request=MAX_REQUEST_BYTES
+    )
     functions = [
         tickets.routed,
-        *(
-            BuiltinFunction(name, partial(files.handle, requests), file_requests.SLOTS, limit)
-            for name, requests in (
-                (FILES, file_requests.FILES_REQUESTS),
-                (DOWNLOAD, file_requests.DOWNLOAD_REQUESTS),
-            )
-        ),
+        file_tickets.routed,
+        downloads,
         BuiltinFunction(ASYNC, AsyncFunctions(jobs, router), SLOTS, limit),
         BuiltinFunction(
             CALLBACK, callback_sender.CallbackSender(hosts), callback_sender.SLOTS, limit
@@ -190,7 +196,9 @@ async def serve(environ: Mapping[str, str]) -> None:
         if task.done():
             task.result()  # raises the task's error
     await history.close()
-    await asyncio.gather(server.close(SHUTDOWN_TIMEOUT_S), tickets.close(SHUTDOWN_TIMEOUT_S))
+    await asyncio.gather(
+        *(each.close(SHUTDOWN_TIMEOUT_S) for each in (server, tickets, file_tickets))
+    )
     with contextlib.suppress(FunkerError, TimeoutError):
         async with asyncio.timeout(SHUTDOWN_TIMEOUT_S):
             await store_thread.run(Store.release_claim)

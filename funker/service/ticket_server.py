@@ -19,7 +19,7 @@ from funker.client.transport.ticket_policy import Ticket
 from funker.protocol.bypass.limits import MAX_BYPASS_BODY_BYTES
 from funker.protocol.bypass.message_stream import pack
 from funker.protocol.errors import ProtocolError
-from funker.protocol.messages import Busy, Call, Error, Message, Result
+from funker.protocol.messages import MAX_HEADER_BYTES, Busy, Call, Error, Message, Result
 from funker.service.builtin_function import BuiltinFunction, outcome_of
 from funker.service.tickets import TicketIssuer, earns_ticket
 from funker.service.tls_listener import BypassConnection, TlsListener
@@ -29,6 +29,8 @@ log = logging.getLogger(__name__)
 #: Maximum number of connections, each with one call at a time. Leaves file descriptors for the
 #: store under the common limit of 1024.
 MAX_CONNECTIONS = 512
+#: Each connection may buffer a request, so a function with few slots gets fewer.
+CONNECTIONS_PER_SLOT = 8
 #: A connection is closed after one to two such intervals without a valid ticket.
 IDLE_INTERVAL_S = 60.0
 #: Delay before another attempt to open the listener.
@@ -38,8 +40,15 @@ LISTEN_RETRY_DELAY_S = 10.0
 class TicketServer:
     """Issues a function's tickets, and serves the calls that have one. Bound to one event loop."""
 
-    def __init__(self, function: BuiltinFunction, *, router: str, max_body: int) -> None:
-        """`max_body` is the router's size limit for bodies and results."""
+    def __init__(
+        self,
+        function: BuiltinFunction,
+        *,
+        router: str,
+        max_body: int,
+        max_request: int = MAX_BYPASS_BODY_BYTES,
+    ) -> None:
+        """The limits are the router's for bodies and results, and that for a body with a ticket."""
         #: The function to serve through the router. Its results have tickets.
         self.routed = function._replace(handler=self._handle_routed)
         #: The number of calls that were served with a ticket, by outcome: `ok` or an error's code.
@@ -47,6 +56,9 @@ class TicketServer:
         self._function = function
         self._router = router
         self._max_body = min(max_body, function.max_body)
+        self._max_request = max_request
+        self._max_connections = CONNECTIONS_PER_SLOT * function.slots
+        self._running: set[asyncio.Task[None]] = set()
         self._issuer = TicketIssuer(secrets.token_bytes(32))
         self._listener: TlsListener | None = None
         self._connections: set[_Connection] = set()
@@ -60,8 +72,8 @@ class TicketServer:
         self._task.cancel()
         if self._listener is not None:
             self._listener.close()
-        if running := [each.task for each in self._connections if each.task is not None]:
-            await asyncio.wait(running, timeout=timeout_s)
+        if self._running:
+            await asyncio.wait(self._running, timeout=timeout_s)
         for connection in [*self._connections]:
             connection.transport.close()
 
@@ -97,16 +109,18 @@ class TicketServer:
         """Start a call, or refuse it. Raises `ProtocolError` to close the connection."""
         now = time.monotonic()
         call = self._issuer.authenticate(message, now)
+        if call is not None and connection not in self._connections:
+            if len(self._connections) >= min(MAX_CONNECTIONS, self._max_connections):
+                raise ProtocolError("there are too many connections")
+            self._connections.add(connection)
+            connection.admit(max_message_bytes=self._max_request + 2 * MAX_HEADER_BYTES)
         if call is None or not self._may_serve(call):
             connection.transport.write(pack(Busy(id=message.id)))
             return
-        if connection not in self._connections:
-            if len(self._connections) >= MAX_CONNECTIONS:
-                raise ProtocolError("there are too many connections")
-            self._connections.add(connection)
-            connection.admit()
         connection.used_at = now
         connection.task = asyncio.create_task(self._serve(connection, call))
+        self._running.add(connection.task)
+        connection.task.add_done_callback(self._running.discard)
 
     def on_closed(self, connection: _Connection) -> None:
         self._connections.discard(connection)
@@ -116,7 +130,8 @@ class TicketServer:
             not self._is_closed
             and call.function == self._function.name
             and call.idempotent
-            and len(call.body or b"") <= min(self._max_body, MAX_BYPASS_BODY_BYTES)
+            and len(call.body or b"") <= min(self._max_body, self._max_request)
+            and len(self._running) < self._function.slots
         )
 
     async def _serve(self, connection: _Connection, call: Call) -> None:
@@ -140,7 +155,7 @@ class _Connection(BypassConnection):
         #: The running call.
         self.task: asyncio.Task[None] | None = None
         #: When the last call was accepted.
-        self.used_at = 0.0
+        self.used_at = time.monotonic()
 
     def on_message(self, message: Message) -> None:
         # Unread replies must not pile up.

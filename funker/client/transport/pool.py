@@ -14,7 +14,9 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from funker.client.caller_settings import max_body, router_address, transport_key
 from funker.client.transport.direct import Direct
 from funker.client.transport.threaded import Routed
+from funker.protocol.bypass.limits import MAX_BYPASS_BODY_BYTES
 from funker.protocol.key_files import client_keys
+from funker.protocol.key_permissions import JOBS
 
 if TYPE_CHECKING:
     from concurrent.futures import ThreadPoolExecutor
@@ -57,15 +59,15 @@ def direct(address: str = "") -> Direct:
     return _get_or_create(("direct", address), lambda: Direct(address=address, max_body=max_body()))
 
 
-def ticketed() -> Ticketed:
-    """Return the ticket and the connections for requests to the configured job service."""
+def ticketed(function: str = JOBS, max_request: int = MAX_BYPASS_BODY_BYTES) -> Ticketed:
+    """Return the ticket and the connections for a function of the configured job service."""
 
     def create() -> Ticketed:
         from funker.client.transport.ticketed import Ticketed  # most callers use no jobs
 
-        return Ticketed(router_address(os.environ))
+        return Ticketed(router_address(os.environ), max_request)
 
-    return _get_or_create(("ticketed", *transport_key(os.environ)), create)
+    return _get_or_create(("ticketed", function, *transport_key(os.environ)), create)
 
 
 def threads() -> ThreadPoolExecutor:

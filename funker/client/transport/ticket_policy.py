@@ -48,7 +48,9 @@ class _Backoff(NamedTuple):
 class TicketPolicy:
     """A process's latest ticket, and the job services that it has failed to reach."""
 
-    def __init__(self) -> None:
+    def __init__(self, max_request: int = MAX_BYPASS_BODY_BYTES) -> None:
+        """A call whose body exceeds `max_request` bytes is routed."""
+        self._max_request = max_request
         self._ticket: Ticket | None = None
         self._expires_at = 0.0
         self._requests = 0
@@ -58,7 +60,7 @@ class TicketPolicy:
         """Return the ticket to send an idempotent call with, or None if it must be routed."""
         if self._ticket is None or now >= self._expires_at:
             return None
-        is_small = len(call.body or b"") <= MAX_BYPASS_BODY_BYTES
+        is_small = len(call.body or b"") <= self._max_request
         has_time_to_fall_back = (call.deadline_ms or 0) / 1000 >= 2 * REPLY_TIMEOUT_S
         backoff = self._backoffs.get(self._ticket.endpoint)
         is_reachable = backoff is None or now >= backoff.until

@@ -1,4 +1,4 @@
-"""Sends short, idempotent requests straight to the job service, with a ticket.
+"""Sends idempotent requests straight to the job service, with a ticket.
 
 - After any failure, the same call goes through the router, within its original deadline. The job
   service may then execute it twice.
@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING
 from funker.client.transport.deadlines import with_remaining_deadline
 from funker.client.transport.ticket_policy import REPLY_TIMEOUT_S, Ticket, TicketPolicy
 from funker.protocol.bypass import pinned_tls
+from funker.protocol.bypass.limits import MAX_BYPASS_BODY_BYTES
 from funker.protocol.bypass.message_stream import MessageReader, pack
 from funker.protocol.errors import ProtocolError
 from funker.protocol.messages import MAX_BODY, MAX_HEADER_BYTES, Call, Error, Message, Result
@@ -32,15 +33,16 @@ MAX_CONNECTIONS = 8
 CONNECT_TIMEOUT_S = 0.25
 #: The most that a TLS record holds.
 _READ_BYTES = 16 * 1024
+_NO_FUNCTION = "funker.none"
 
 
 class Ticketed:
     """A process's ticket and connections. `router` is the router's address. Thread-safe."""
 
-    def __init__(self, router: str) -> None:
+    def __init__(self, router: str, max_request: int = MAX_BYPASS_BODY_BYTES) -> None:
         self._router = router
         self._lock = threading.Lock()
-        self._policy = TicketPolicy()
+        self._policy = TicketPolicy(max_request)
         # Weak references, so that a call that is cancelled before it starts frees its place.
         self._connections: weakref.WeakSet[_Connection] = weakref.WeakSet()
         #: The most recently used connection comes last.
@@ -140,6 +142,9 @@ class _Connection:
             check_network(self.endpoint, self._router)
             self._socket = pinned_tls.connect(self.endpoint, timeout_s=CONNECT_TIMEOUT_S)
             self._socket.settimeout(REPLY_TIMEOUT_S)
+            if len(call.body or b"") > MAX_BYPASS_BODY_BYTES:
+                # Only a connection that has shown a ticket may send this much. The reply is BUSY.
+                self.exchange(call.replace(function=_NO_FUNCTION, body=b""))
         self._socket.sendall(pack(call))
         reader = MessageReader((call.max_answer or MAX_BODY) + 2 * MAX_HEADER_BYTES)
         while data := self._socket.recv(_READ_BYTES):

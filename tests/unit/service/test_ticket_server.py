@@ -37,7 +37,7 @@ def new_call(**fields):
 class Service:
     """A `TicketServer` in its own thread. `route` takes the place of the router."""
 
-    def __init__(self):
+    def __init__(self, slots=100, **limits):
         self.routed = []
         #: The calls with `hold` that have a ticket wait for `release`.
         self.held = []
@@ -45,12 +45,12 @@ class Service:
         self._loop = uvloop.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever)
         self._thread.start()
-        self.server = self.run(self._start())
+        self.server = self.run(self._start(slots, limits))
         until(lambda: self.route(new_call()).ticket, "the listener")
 
-    async def _start(self):
-        function = BuiltinFunction(NAME, self._handle, slots=1)
-        return TicketServer(function, router=ROUTER, max_body=MAX_BODY)
+    async def _start(self, slots, limits):
+        function = BuiltinFunction(NAME, self._handle, slots)
+        return TicketServer(function, router=ROUTER, **{"max_body": MAX_BODY} | limits)
 
     async def _handle(self, call):
         fields = json.loads(call.body)
@@ -262,6 +262,35 @@ def test_calls_beyond_a_clients_connections_are_routed(service, dials):
         assert set(paths) == {"ticket"}
     assert service.path(client) == "ticket"
     assert len(dials) == ticketed.MAX_CONNECTIONS
+
+
+def test_calls_beyond_the_functions_slots_are_routed():
+    service = Service(slots=1)
+    try:
+        with ThreadPoolExecutor(1) as threads:
+            held = threads.submit(service.path, service.client(), hold=True)
+            until(lambda: service.held, "the call")
+            assert service.path(service.client()) == "router"
+            service.release()
+        assert held.result() == "ticket"
+    finally:
+        service.stop()
+
+
+def test_only_a_connection_that_has_shown_a_ticket_may_send_a_large_body():
+    service = Service(max_body=2**21, max_request=2**20)
+    try:
+        client = Ticketed(ROUTER, 2**20)
+        client.run(new_call(), service.route)
+        paths = [service.path(client, pad="x" * size) for size in (1_000_000, 2**20)]
+        assert paths == ["ticket", "router"]
+        ticket = service.ticket()
+        with pinned_tls.connect(ticket.endpoint, timeout_s=STEP_TIMEOUT_S) as connection:
+            assert isinstance(send_and_receive(connection, new_call())[0], Busy)
+            connection.sendall(pack(new_call(pad="x" * 1_000_000))[:100])
+            assert send_and_receive(connection) == []
+    finally:
+        service.stop()
 
 
 def test_clients_beyond_the_servers_connections_are_routed(service, monkeypatch):
