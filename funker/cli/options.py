@@ -84,13 +84,20 @@ Arguments = Annotated[
         metavar="X=VALUE",
         help="Named arguments. A value is parsed as JSON if possible, otherwise sent as a "
         "string. X=@FILE reads a file, or uploads it for a "
-        "parameter that is a funker.File.",
+        "parameter that is a funker.File. Repeat it for a list of files.",
     ),
 ]
 Data = Annotated[
     str | None,
     typer.Option(
         "-d", "--data", metavar="DATA|@FILE|-", help="The request body: text, a file, or stdin."
+    ),
+]
+SaveTo = Annotated[
+    Path | None,
+    typer.Option(
+        metavar="DIRECTORY",
+        help="Save each file of a result into this directory, and print its path in its place.",
     ),
 ]
 ContentType = Annotated[

@@ -33,7 +33,7 @@ from funker.cli.call_body import (
 from funker.cli.exit_codes import UsageError
 from funker.cli.output import Format, as_data
 from funker.cli.session import Session
-from funker.cli.views import results
+from funker.cli.views import result_files, results
 from funker.protocol.errors import CallError
 from funker.protocol.key_permissions import FILES, is_reserved
 
@@ -74,6 +74,7 @@ def call(
         typer.Option(metavar="HOST:PORT", help="Call this replica directly, without Docker."),
     ] = None,
     router: options.Router = None,
+    save_to: options.SaveTo = None,
     stream: Annotated[
         bool,
         typer.Option("--stream", help="Stream the response: print each chunk as it arrives."),
@@ -107,6 +108,8 @@ def call(
     from funker.spec.parse.values import parse_duration
 
     output_format = options.resolve_format(format, json, default=Format.TABLE)
+    if save_to and (stream or repeat):
+        raise UsageError(f"--save-to and {'--stream' if stream else '--repeat'} exclude each other")
     connect = files_connector(ctx.obj, router)
     if arguments and address is None and call_files.names_files(arguments):
         arguments = call_files.with_uploads(
@@ -138,8 +141,10 @@ def call(
             if verbose:
                 replica = response.replica or "a replica"
                 output.note(f"call {call_message.id} of {full_name}, served by {replica}")
-            if result and not call_files.print_if_file(result.body or b"", output_format, connect):
-                results.print_result(result.body or b"", result.content_type, output_format)
+            if result:
+                result_files.print_with_files(
+                    result.body or b"", result.content_type, output_format, connect, save_to
+                )
             results.check_status(response, full_name)
             return
         request_body.require_single_message()
@@ -216,13 +221,15 @@ def full_name_of(ctx: typer.Context, name: str, router: str | None) -> str:
     return str(ctx.obj.backend().find(name).name)
 
 
-def file_parameters_of(ctx: typer.Context, name: str, router: str | None) -> list[str]:
+def file_parameters_of(
+    ctx: typer.Context, name: str, router: str | None
+) -> call_files.FileParameters:
     """Return a function's parameters for a `funker.File`. Raises `FunkerError`."""
     from funker.admin import dashboard_api
     from funker.spec import signature
 
     if is_reserved(name):
-        return []
+        return {}
     if not router_address.address(router):
         return call_files.file_parameters(
             signature.read(ctx.obj.backend().find(name).labels).to_json()
@@ -233,7 +240,7 @@ def file_parameters_of(ctx: typer.Context, name: str, router: str | None) -> lis
     # A call with a text from a file needs no job service. The call itself reports other problems.
     with contextlib.suppress(CallError):
         return call_files.file_parameters(request.result(outcome)["signature"])
-    return []
+    return {}
 
 
 def files_connector(session: Session, router: str | None) -> call_files.Connect:

@@ -2,32 +2,29 @@
 
 from __future__ import annotations
 
-import filecmp
 import json
 import math
 import time
-from collections.abc import Callable
-from pathlib import Path
+from collections.abc import Sequence
 from typing import Any
 
-from funker.cli import call_files, output
+from funker.cli import output
 from funker.cli.call_body import as_value
 from funker.cli.exit_codes import UsageError
 from funker.cli.progress_bar import progress_bar
-from funker.client.files import File
+from funker.cli.views.result_files import Saver
 from funker.client.groups import Group
 from funker.client.jobs import decode_job_result, encoded_content
 from funker.protocol.errors import CallError, FunctionError
-from funker.protocol.file_references import is_reference
 from funker.protocol.messages import BYTES
 
 
 def print_group(
-    group: Group, connect: call_files.Connect, *, save_to: Path | None, timeout: float | None = None
+    group: Group, saver: Saver, *, paths: Sequence[str] = (), timeout: float | None = None
 ) -> None:
     """Print a line for each input, in order. Raises `FunctionError` if any of the jobs has failed.
 
-    With `save_to`, each file in a result is saved into that directory, and replaced by its path.
+    `paths` has each input's file, if the inputs are files.
     """
     size = group.progress()["size"]
     deadline = math.inf if timeout is None else time.monotonic() + timeout
@@ -38,9 +35,9 @@ def print_group(
             replies[reply["index"]] = reply
             show(len(replies), size)
     failed = 0
-    saved: set[Path] = set()
     for index in sorted(replies):
-        line = _line(replies[index], _saver(save_to, index, connect, saved))
+        line = {"index": index, "input": paths[index]} if paths else {"index": index}
+        line |= {"id": replies[index]["id"], **_outcome(replies[index], saver)}
         failed += "error" in line
         output.data(
             f"{json.dumps(line, ensure_ascii=False)}\n".encode(errors="backslashreplace").decode()
@@ -50,42 +47,16 @@ def print_group(
         raise FunctionError(f"{failed} of {size} jobs have failed", hint=hint)
 
 
-def _line(reply: dict[str, Any], convert: Callable[[dict[str, Any]], Any]) -> dict[str, Any]:
-    line = {"index": reply["index"], "id": reply["id"]}
+def _outcome(reply: dict[str, Any], saver: Saver) -> dict[str, Any]:
     if "failure" in reply or not ("value" in reply or "body" in reply):
         try:
             decode_job_result(reply)
         except CallError as error:
-            return line | {"error": f"{error.code}: {error.message}"}
+            return {"error": f"{error.code}: {error.message}"}
     content_type, body = encoded_content(reply)
     if "value" in reply:
-        return line | {"value": json.loads(body, object_hook=convert)}
+        return {"value": saver.decode(body, reply["index"])}
     try:
-        return line | {"value": as_value(body, content_type)}
+        return {"value": as_value(body, content_type)}
     except UsageError:  # binary, which JSON carries as a data URL
-        return line | {"value": f"data:{BYTES};base64,{reply['body']}"}
-
-
-def _saver(
-    directory: Path | None, index: int, connect: call_files.Connect, saved: set[Path]
-) -> Callable[[dict[str, Any]], Any]:
-    def convert(fields: dict[str, Any]) -> Any:
-        if directory is None or not is_reference(fields):
-            return fields
-        with connect() as run:
-            file = File._restore(fields, run)
-            try:
-                directory.mkdir(parents=True, exist_ok=True)
-                path = directory / (file.name or str(index))
-                # Results may share a name, and nothing is overwritten. After a retry of the group,
-                # the earlier results are there already.
-                while path in saved or (
-                    path.exists() and not filecmp.cmp(file, path, shallow=False)
-                ):
-                    path = path.with_name(f"{index}-{path.name}")
-                saved.add(path)
-                return str(path if path.exists() else file.save(path))
-            except OSError as error:
-                raise UsageError(f"can't save into {directory}: {error.strerror}") from None
-
-    return convert
+        return {"value": f"data:{BYTES};base64,{reply['body']}"}

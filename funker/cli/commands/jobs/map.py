@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import sys
 from collections.abc import Sequence
 from functools import partial
@@ -14,8 +13,9 @@ import typer
 from funker.cli import call_files, options, output
 from funker.cli.call_body import Payload, from_arguments
 from funker.cli.commands.call import file_parameters_of, files_connector, full_name_of
-from funker.cli.commands.jobs.group import SaveTo, send_request
+from funker.cli.commands.jobs.group import send_request
 from funker.cli.exit_codes import UsageError
+from funker.cli.views import result_files
 from funker.client import jobs_api
 from funker.protocol.arguments import parse_json
 from funker.protocol.messages import JSON
@@ -33,7 +33,7 @@ def map_inputs(
             "JSON input of one job.",
         ),
     ] = None,
-    save_to: SaveTo = None,
+    save_to: options.SaveTo = None,
     detach: Annotated[
         bool, typer.Option("--detach", help="Print the group's id instead of waiting for it.")
     ] = False,
@@ -61,8 +61,10 @@ def map_inputs(
         raise UsageError("--detach and --save-to exclude each other")
     function = full_name_of(ctx, name, router)
     connect = files_connector(ctx.obj, router)
+    arguments = [word for word in words or () if _is_argument(word)]
+    paths = [word for word in words or () if not _is_argument(word)]
     if words:
-        inputs = _from_files(words, file_parameters_of(ctx, function, router), connect)
+        inputs = _from_files(paths, arguments, file_parameters_of(ctx, function, router), connect)
     else:
         inputs = _from_lines()
     if not inputs:
@@ -76,7 +78,11 @@ def map_inputs(
         output.data(f"{group.id}\n")
         return
     output.note(f"Submitted the group {group.id}.")
-    print_group(group, connect, save_to=save_to)
+    print_group(group, result_files.Saver(save_to, connect), paths=paths)
+
+
+def _is_argument(word: str) -> bool:
+    return "=" in word and word.partition("=")[0].isidentifier()
 
 
 def _from_lines() -> list[Payload]:
@@ -92,12 +98,13 @@ def _from_lines() -> list[Payload]:
 
 
 def _from_files(
-    words: Sequence[str], parameters: Sequence[str], connect: call_files.Connect
+    paths: Sequence[str],
+    arguments: Sequence[str],
+    parameters: call_files.FileParameters,
+    connect: call_files.Connect,
 ) -> list[Payload]:
     from funker.cli.progress_bar import progress_bar
 
-    arguments = [word for word in words if word.partition("=")[0].isidentifier() and "=" in word]
-    paths = [word for word in words if word not in arguments]
     if missing := next((path for path in paths if not Path(path).is_file()), None):
         raise UsageError(f"{missing!r} isn't a file")
     named = {word.partition("=")[0] for word in arguments}
@@ -110,7 +117,7 @@ def _from_files(
     inputs = []
     with connect() as run, progress_bar(lambda done: f"{done} of {len(paths)} uploaded") as show:
         for path in paths:
-            reference = json.dumps(call_files.upload(run, path))
-            inputs.append(from_arguments([f"{free[0]}={reference}", *arguments]))
+            uploaded = call_files.upload_argument(run, free[0], [path], parameters)
+            inputs.append(from_arguments([uploaded, *arguments]))
             show(len(inputs), len(paths))
     return inputs
