@@ -12,7 +12,7 @@ from PIL import Image, ImageOps
 import funker
 
 
-@funker.function(isolation="process", preload=True, retries=2)
+@funker.function(isolation="process", preload=True, idempotent=True, retries=2)
 def shrink(photo: funker.File, width: int = 200) -> funker.File:
     with Image.open(photo) as opened:
         # Cameras don't rotate a picture, but store its orientation.
@@ -23,6 +23,6 @@ def shrink(photo: funker.File, width: int = 200) -> funker.File:
     return funker.File(jpeg.getvalue(), name=f"{PurePath(photo.name).stem}-{width}.jpg")
 
 
-@funker.function(isolation="process", timeout="1h")
+@funker.function(isolation="process", timeout="1h", workflow=True)
 def album(photos: list[funker.File]) -> list[funker.File]:
     return shrink.submit_many({"photo": photo} for photo in photos).results()

@@ -6,6 +6,7 @@ Modules of the standard library that only files need are imported on use, becaus
 
 from __future__ import annotations
 
+import contextlib
 import io
 import json
 import os
@@ -66,7 +67,7 @@ class File:
         name: str | None = None,
         content_type: str | None = None,
     ) -> None:
-        is_in_handler = call_context.parent() is not None
+        is_in_handler = bool(call_context.parent() or file_transfer.replaced_run())
         if isinstance(source, bytes | bytearray | memoryview):
             data = bytes(source)
             self._describe(name or "", content_type, len(data))
@@ -83,6 +84,7 @@ class File:
                     self._take_stream(stream, is_in_handler=is_in_handler)
                     return
             if not is_in_handler:
+                path = self._lasting_path(path)
                 self._path, self._stamp = path, _stamp_of(path)
             self._source = source  # the download of another `File` ends with that object
             self._open_source = lambda: path.open("rb")
@@ -147,13 +149,7 @@ class File:
         """A local path with the file's bytes. A download exists as long as this object does."""
         with self._lock:
             if self._path is None:
-                import shutil
-                import tempfile
-                import weakref
-
-                directory = tempfile.mkdtemp(prefix="funker-file-")
-                weakref.finalize(self, shutil.rmtree, directory, ignore_errors=True)
-                self._path = self.save(directory)
+                self._path = self.save(self._new_directory())
                 os.utime(self._path, (0, 0))  # so that even an immediate write changes the time
                 self._stamp = _stamp_of(self._path)
             return self._path
@@ -249,10 +245,31 @@ class File:
         is_valid = content_type and content_type.isascii() and content_type.isprintable()
         self.content_type = content_type[:MAX_NAME_BYTES] if content_type and is_valid else BYTES
 
+    def _new_directory(self) -> Path:
+        """Create a temporary directory that exists as long as this object does."""
+        import shutil
+        import tempfile
+        import weakref
+        from pathlib import Path
+
+        directory = tempfile.mkdtemp(prefix="funker-file-")
+        weakref.finalize(self, shutil.rmtree, directory, ignore_errors=True)
+        return Path(directory)
+
+    def _lasting_path(self, path: Path) -> Path:
+        """Return a hard link for a temporary file, which its owner may delete before the upload."""
+        import tempfile
+
+        if path.is_relative_to(tempfile.gettempdir()):
+            with contextlib.suppress(OSError):  # it is on another file system, or another user's
+                (link := self._new_directory() / path.name).hardlink_to(path.resolve())
+                return link
+        return path
+
     def _require_unchanged(self) -> None:
         """Refuse to send other bytes than the file had, or than the program sees at `path`."""
         if self._path and _stamp_of(self._path) not in (self._stamp, None):
-            raise ValueError(f"{self._path} has changed. Make a new `funker.File` of it")
+            raise ValueError(f"{self._path.name} has changed. Make a new `funker.File` of it")
 
     def _take_stream(self, stream: IO[bytes], *, is_in_handler: bool) -> None:
         """Read a stream to its end, because its owner may close it next."""
@@ -260,13 +277,9 @@ class File:
             self._upload(stream, None)
             return
         import shutil
-        import tempfile
-        import weakref
-        from pathlib import Path
 
-        with tempfile.NamedTemporaryFile(prefix="funker-file-", delete=False) as copy:
-            path = Path(copy.name)
-            weakref.finalize(self, path.unlink, missing_ok=True)
+        path = self._new_directory() / "copy"
+        with path.open("xb") as copy:
             shutil.copyfileobj(stream, copy, CHUNK_BYTES)
             self.size = copy.tell()
         self._open_source = lambda: path.open("rb")

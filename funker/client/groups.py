@@ -6,7 +6,7 @@ import hashlib
 import math
 import os
 import time
-from collections.abc import Container, Iterator, Mapping, Sequence
+from collections.abc import Container, Generator, Iterator, Mapping, Sequence
 from typing import Any, TypeVar
 
 from funker.client import effects, jobs, jobs_api
@@ -15,7 +15,7 @@ from funker.client.call_encoding import Errors, value_or_error
 from funker.client.caller_settings import max_body
 from funker.client.early_effects import Effect
 from funker.client.jobs import SendRequest
-from funker.protocol.errors import DeadlineExceeded
+from funker.protocol.errors import CallError, DeadlineExceeded
 
 T = TypeVar("T")
 
@@ -36,6 +36,7 @@ class Group:
 
     `Group(id)` refers to an existing group. With `errors="return"`, a failed job's `CallError`
     takes the place of its result. `timeout` is in seconds, and raises `DeadlineExceeded`.
+    `await group` returns the `results()` once all jobs have ended.
     """
 
     def __init__(self, id: str, *, ask: SendRequest | None = None) -> None:
@@ -58,7 +59,24 @@ class Group:
     def results(self, *, errors: Errors = "raise", timeout: float | None = None) -> list[Any]:
         """Wait for the jobs, and return their results in the order of the inputs."""
         get = value_or_error(errors)
-        return [get(jobs.decode_job_result, reply) for reply in self._in_order(_deadline(timeout))]
+        return [get(self._decode, reply) for reply in self._in_order(_deadline(timeout))]
+
+    def __await__(self) -> Generator[Any, None, list[Any]]:
+        return self._results().__await__()
+
+    async def _results(self) -> list[Any]:
+        import asyncio  # imported lazily because it takes 25 ms
+
+        effects.refuse_in_workflow("results of a group", "the job hasn't submitted it")
+        replies: list[dict[str, Any]] = []
+        while self.id:
+            request = jobs_api.group_results(self.id, start=len(replies), wait_s=jobs.LONG_POLL_S)
+            page = await jobs.send_jobs_request_async(request)
+            replies += page["results"]
+            if len(replies) >= page["size"]:
+                break
+            await asyncio.sleep(_pause_s(page))
+        return [*map(self._decode, replies)]
 
     def as_completed(
         self, *, errors: Errors = "raise", timeout: float | None = None
@@ -66,7 +84,7 @@ class Group:
         """Yield the index of each input with its result, as the jobs finish."""
         get = value_or_error(errors)
         for reply in self._as_completed(_deadline(timeout)):
-            yield reply["index"], get(jobs.decode_job_result, reply)
+            yield reply["index"], get(self._decode, reply)
 
     def retry(self) -> int:
         """Run the failed and cancelled jobs again, and return how many. Skips `lost` ones."""
@@ -76,6 +94,13 @@ class Group:
         """Cancel the unfinished jobs and their descendants, even if they run."""
         if self.id:
             self._once(jobs_api.cancel(self.id))
+
+    def _decode(self, reply: Mapping[str, Any]) -> Any:
+        try:
+            return jobs.decode_job_result(reply)
+        except CallError as error:
+            error.add_note(f"This is the input {reply['index']} of the group {self.id}.")
+            raise
 
     def _once(self, request: BuiltinRequest[T]) -> T:
         """Send a request about the group. A workflow's replay gets the same reply."""
@@ -94,7 +119,7 @@ class Group:
             yield from (reply for reply in page["results"] if reply["index"] not in known)
             start += len(page["results"])
             has_ended = start >= page["size"]
-            _pause(page, has_ended=has_ended)
+            time.sleep(0 if has_ended else _pause_s(page))
 
     def _as_completed(self, deadline: float) -> Iterator[dict[str, Any]]:
         known: set[int] = set()
@@ -108,7 +133,7 @@ class Group:
                     known.add(reply["index"])
                     yield reply
             has_ended = page["has_ended"] or len(known) >= page["size"]
-            _pause(page, has_ended=has_ended)
+            time.sleep(0 if has_ended else _pause_s(page))
         # A job may be committed after one that has ended later, or be missing.
         yield from self._in_order(deadline, known)
 
@@ -122,9 +147,8 @@ class Group:
         return page
 
 
-def _pause(page: jobs_api.GroupResults, *, has_ended: bool) -> None:
-    if not has_ended and len(page["results"]) < FULL_PAGE_RESULTS:
-        time.sleep(PAGE_INTERVAL_S)
+def _pause_s(page: jobs_api.GroupResults) -> float:
+    return PAGE_INTERVAL_S if len(page["results"]) < FULL_PAGE_RESULTS else 0.0
 
 
 def _deadline(timeout: float | None) -> float:

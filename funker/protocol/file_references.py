@@ -5,6 +5,8 @@
 `$file` is the file's *secret*. Whoever has it has been given the file, and may read it. Its hash is
 the file's *handle*, which permits nothing. A download URL has the handle and an expiry time, signed
 with the secret. So the URL doesn't reveal the secret, and making one takes no request.
+
+Within a job store, the secrets of files with the same bytes have the same first half.
 """
 
 from __future__ import annotations
@@ -24,6 +26,9 @@ Reference = TypedDict("Reference", {"$file": str, "name": str, "content_type": s
 
 #: Also matches within a string that contains JSON.
 _SECRET = re.compile(rb'\$file\\*"\s*:\s*\\*"([0-9a-f]{32})')
+_SECRET_AND_NAME = re.compile(
+    rb'("\$file": ?"[0-9a-f]{16})[0-9a-f]{16}", ?"name": ?"(?:[^"\\]|\\.)*"'
+)
 
 
 def is_reference(value: Any) -> bool:
@@ -38,6 +43,16 @@ def is_reference(value: Any) -> bool:
 def handles_in(body: bytes) -> list[str]:
     """Return the handles of the files that a body refers to, sorted."""
     return sorted({handle_of(secret.decode()) for secret in _SECRET.findall(body)})
+
+
+def without_names(body: bytes) -> bytes:
+    """Return what identifies a JSON body if files with the same bytes and type count as equal."""
+    return _SECRET_AND_NAME.sub(rb"\1", body)
+
+
+def secret_of(salt: str, content: object, others: object) -> str:
+    """Return the secret of a file. `others` is whatever else tells it apart, such as its name."""
+    return _keyed_hash(salt, ascii(content))[:16] + _keyed_hash(salt, ascii((content, others)))[:16]
 
 
 def handle_of(secret: str) -> str:

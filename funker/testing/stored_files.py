@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import json
 from collections import defaultdict
-from hashlib import blake2b
 
 from funker.client.call_encoding import encode_value
 from funker.protocol import attached
-from funker.protocol.file_references import CHUNK_BYTES
+from funker.protocol.file_references import CHUNK_BYTES, secret_of
 from funker.protocol.messages import Call, Error, Result
 
 
@@ -29,7 +28,7 @@ class StoredFiles:
             chunks = self._uploads.pop(fields["upload"])
             content = b"".join(chunks[start] for start in sorted(chunks))
             facts = {name: fields[name] for name in ("name", "content_type")}
-            secret = blake2b(f"{fields['digest']}{facts}".encode(), digest_size=16).hexdigest()
+            secret = secret_of("testing", fields["digest"], facts)
             self._files[secret] = content
             reply = {"$file": secret, **facts, "size": len(content)}
         elif fields["do"] == "read":

@@ -130,7 +130,8 @@ class Finish(Write):
 
         def finish(store: Store) -> tuple[rows.Chunk, bool]:
             self._write(files.quota, caller, store)
-            secret = rows.secret_of(store, caller, self.digest, size, self.name, self.content_type)
+            others = (caller, self.name, self.content_type)
+            secret = file_references.secret_of(rows.salt(store), (self.digest, size), others)
             file = rows.Chunk(b"", secret, self.name, self.content_type, size)
             return file, rows.finish(store, id, file, time.time())
 

@@ -10,9 +10,7 @@ Invariants:
 
 from __future__ import annotations
 
-import json
 import secrets
-from hashlib import blake2b
 from typing import NamedTuple
 
 import sqlalchemy as sa
@@ -75,13 +73,12 @@ def write(database: Database, id: str, start: int, data: bytes, size: int, now: 
         return int(size - upload.size)
 
 
-def secret_of(database: Database, *identity: object) -> str:
-    """Return the secret of the file with this owner, digest, name and type."""
+def salt(database: Database) -> str:
+    """Return the store's salt for the secrets of files."""
     with database.transaction() as connection:
         new = database.insert(notes).values(name=_SALT_NOTE, value=secrets.token_hex(16))
         connection.execute(new.on_conflict_do_nothing())
-        salt = connection.execute(sa.select(notes.c.value).where(notes.c.name == _SALT_NOTE)).one()
-    return blake2b(json.dumps(identity).encode(), key=salt[0].encode(), digest_size=16).hexdigest()
+        return str(connection.scalar(sa.select(notes.c.value).where(notes.c.name == _SALT_NOTE)))
 
 
 def finish(database: Database, id: str, file: Chunk, now: float) -> bool:

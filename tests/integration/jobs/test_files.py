@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
+import io
 import json
 import os
 import random
@@ -11,15 +12,19 @@ import subprocess
 import tempfile
 import threading
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 
 import pytest
 
 import funker
-from funker.backup.job_snapshot import job_snapshot
-from funker.jobs.files import rows
-from funker.jobs.queue.store import Store
+from funker.client import file_transfer
+from funker.client.file_transfer import MAX_REQUEST_BYTES
+from funker.client.transport import pool
+from funker.client.transport.ticketed import Ticketed
 from funker.protocol.file_references import handle_of
+from funker.protocol.messages import Call, Error, Result
 from tests.integration.local.conftest import Machine, kill
 from tests.ports import free_port
 from tests.waiting import WAIT_TIMEOUT_S, until
@@ -41,6 +46,13 @@ TYPED = HANDLER.replace("def handle", "@funker.typed\ndef handle")
 #: More than a call's body may have.
 LARGE = random.Random(1).randbytes(17_000_000)
 SMALL = b"<script>alert(1)</script>"
+STORES = ("sqlite", "postgresql")
+JOIN = """
+import funker
+
+def handle(parts: list[funker.File]):
+    return {"whole": funker.File(b"".join(part.read_bytes() for part in parts), name="whole")}
+"""
 
 
 class Site(Machine):
@@ -66,21 +78,24 @@ class Site(Machine):
 
 
 @contextlib.contextmanager
-def running_site() -> Iterator[Site]:
-    """Yield a local controller with a gateway."""
+def running_site(request: pytest.FixtureRequest) -> Iterator[Site]:
+    """Yield a local controller with a gateway, and the kind of job store that the request names."""
+    variables = {}
+    if request.param == "postgresql":
+        variables["FUNKER_STORE"] = request.getfixturevalue("postgres").database()
     with tempfile.TemporaryDirectory() as directory:
         site = Site(Path(directory, "state"), Path(directory))
         site.url = f"http://127.0.0.1:{(port := free_port())}"
         try:
-            site.funker.ok("up", "--backend", "local", "--http", str(port))
+            site.funker.ok("up", "--backend", "local", "--http", str(port), env=variables)
             yield site
         finally:
             site.down()
 
 
-@pytest.fixture(scope="module")
-def site() -> Iterator[Site]:
-    with running_site() as site:
+@pytest.fixture(scope="module", params=STORES)
+def site(request: pytest.FixtureRequest) -> Iterator[Site]:
+    with running_site(request) as site:
         site.funker.ok("deploy", site.write(HANDLER, "look"), "--public", "--isolation=process")
         # It may call nothing but `look`, and yet reads and returns files.
         options = ("--isolation=none", "--may-call=look", "--public")
@@ -136,6 +151,28 @@ def test_the_command_line_uploads_a_file_and_prints_one(site: Site, tmp_path: Pa
     assert site.funker.ok("call", *words).stdout == SMALL.decode()
     job = site.funker.ok("submit", *words).stdout.strip()
     assert site.funker.ok("jobs", "result", job).stdout == SMALL.decode()
+
+
+@pytest.mark.parametrize("decorator", ["", "@funker.typed\n"], ids=["plain", "typed"])
+def test_the_command_line_passes_several_files_and_saves_those_of_a_result(
+    site: Site, decorator: str, tmp_path: Path
+) -> None:
+    source = site.write(JOIN.replace("def ", f"{decorator}def "), "join")
+    site.funker.ok("deploy", source, "--isolation=none")
+    for name in "ab":
+        (tmp_path / name).write_text(name)
+
+    def saved(*words: str) -> str:
+        printed = site.funker.ok(*words, "--save-to", "out", cwd=tmp_path).json
+        return str((tmp_path / printed["whole"]).read_text())
+
+    assert saved("call", "join", "parts=@b", "parts=@a") == "ba"
+    assert saved("call", "join", "parts=@a") == "a"
+    job = site.funker.ok("submit", "join", "parts=@a", "parts=@b", cwd=tmp_path).stdout.strip()
+    assert saved("jobs", "result", job) == saved("jobs", "result", job) == "ab"
+    assert sorted(path.read_text() for path in (tmp_path / "out").iterdir()) == ["a", "ab", "ba"]
+    refused = site.funker("call", "look", "photo=@a", "photo=@b", cwd=tmp_path)
+    assert "'photo' is given twice, but takes one file" in refused.stderr
 
 
 @pytest.mark.parametrize("function", ["look", "typed"])
@@ -249,7 +286,7 @@ def test_only_those_who_were_given_a_file_can_read_it(site: Site) -> None:
     assert writers == any_key
 
 
-def test_a_transfer_outlasts_the_job_service_and_a_backup_has_the_file(site: Site, tmp_path: Path):
+def test_a_transfer_outlasts_the_job_service(site: Site) -> None:
     def restart_job_service() -> None:
         kill(pid := site.controller()["jobs"])
         until(lambda: site.controller()["jobs"] not in (None, pid), "a new job service")
@@ -271,9 +308,46 @@ def test_a_transfer_outlasts_the_job_service_and_a_backup_has_the_file(site: Sit
         start = stream.read(3_000_000)
         restart_job_service()
         assert start + stream.read() == LARGE
-    with job_snapshot(site.root / "jobs.db") as snapshot:
-        (tmp_path / "jobs.db").write_bytes(snapshot.read())
-    with contextlib.closing(Store(str(tmp_path / "jobs.db"))) as restored:
-        chunk = rows.read(restored, handle_of(file.reference()["$file"]), len(LARGE) - 9)
-    assert chunk
-    assert chunk.data == LARGE[-9:]
+
+
+def test_the_chunks_of_a_large_file_bypass_the_router(site: Site) -> None:
+    routed = []
+
+    def route(call: Call) -> Result | Error:
+        routed.append(call)
+        return pool.transport().run(call)
+
+    run = partial(Ticketed(site.state.router_endpoint, MAX_REQUEST_BYTES).run, routed=route)
+
+    def has_bypassed() -> bool:
+        routed.clear()
+        reference = funker.File(LARGE).reference(run)
+        uploads = len(routed)
+        assert funker.File._restore(reference, run).read_bytes() == LARGE
+        return uploads < 8 and len(routed) - uploads < 8  # of 17 chunks each
+
+    until(has_bypassed)
+
+
+def test_jobs_finish_while_a_file_is_uploaded_as_fast_as_possible(site: Site) -> None:
+    site.deploy("def handle(x): return x", "quick", isolation="none")
+    has_begun, may_end = threading.Event(), threading.Event()
+
+    class Endless(io.RawIOBase):
+        def read(self, size: int = -1) -> bytes:
+            has_begun.set()
+            return b"" if may_end.is_set() else LARGE[:size]
+
+    facts = {"name": "", "content_type": "a/b", "size": 0}
+    with ThreadPoolExecutor() as threads:
+        upload = threads.submit(
+            file_transfer.upload, file_transfer.default_run(), Endless(), **facts
+        )
+        try:
+            assert has_begun.wait(WAIT_TIMEOUT_S)
+            for x in range(10):
+                assert funker.submit("quick", x=x).result(WAIT_TIMEOUT_S) == x
+            assert not upload.done()
+        finally:
+            may_end.set()
+    assert upload.result()["size"] >= 2**20

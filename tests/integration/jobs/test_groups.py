@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
+import os
+import pty
+import re
 import time
 from pathlib import Path
 
 import pytest
 
 import funker
-from tests.integration.jobs.test_files import Site, running_site
+from tests.integration.jobs.test_files import STORES, Site, running_site
 from tests.integration.local.conftest import kill
 from tests.waiting import WAIT_TIMEOUT_S, until
 
@@ -35,13 +39,20 @@ def handle(inputs):
     failed = [i for i, each in group.as_completed(errors="return") if isinstance(each, Exception)]
     return {"failed": failed, "retried": group.retry(), "results": group.results(), "id": group.id}
 """
+AWAITING = """
+import funker
+
+async def handle(inputs):
+    group = await funker.aio.submit_many("part", inputs)
+    return await group
+"""
 part = funker.function("part")
 
 
-@pytest.fixture(scope="module")
-def site():
-    with running_site() as site:
-        for name, code in (("part", PART), ("whole", WHOLE)):
+@pytest.fixture(scope="module", params=STORES)
+def site(request: pytest.FixtureRequest):
+    with running_site(request) as site:
+        for name, code in (("part", PART), ("whole", WHOLE), ("awaiting", AWAITING)):
             site.funker.ok("deploy", site.write(code, name), "--isolation=none", "--replicas=1")
         yield site
 
@@ -83,6 +94,48 @@ def test_a_handler_and_a_workflow_use_a_group_alike(way: str, tmp_path: Path) ->
     assert funker.Group(reply.pop("id")).progress()["done"] == 120
     assert reply == {"failed": [1], "retried": 1, "results": [*range(120)]}
     assert run_counts(tmp_path) == [1, 2, *[1] * 118]
+
+
+@pytest.mark.parametrize("named", ["parent", "group"])
+def test_the_retry_of_a_parent_or_of_its_group_repeats_only_the_failure(
+    site: Site, named: str, tmp_path: Path
+) -> None:
+    parent = funker.submit("awaiting", inputs=inputs(3, tmp_path))
+    with pytest.raises(funker.FunctionError, match=r"part.submit_many #1 1.*corrupt"):
+        parent.result(WAIT_TIMEOUT_S)
+    ids = {
+        "parent": parent.id,
+        "group": site.funker.ok("jobs", "ls", "part", "--json").json[0]["id"],
+    }
+    assert site.funker.ok("jobs", "retry", ids[named]).stdout == "1\n"
+    assert parent.result(WAIT_TIMEOUT_S) == [0, 1, 2]
+    assert run_counts(tmp_path) == [1, 2, 1]
+
+
+def test_a_coroutine_awaits_a_group_and_learns_which_input_has_failed(tmp_path: Path) -> None:
+    assert funker.call("awaiting", inputs=[*range(600)]) == [*range(600)]
+
+    async def fail() -> None:
+        await (await funker.aio.submit_many(part, inputs(3, tmp_path)))
+
+    with pytest.raises(funker.FunctionError, match="the input 1 of the group"):
+        asyncio.run(fail())
+
+
+def test_a_plain_map_returns_its_failures_if_asked(tmp_path: Path) -> None:
+    first, failure, last = part.map(inputs(3, tmp_path), concurrency=1, errors="return")
+    assert (first, type(failure), last) == (0, funker.FunctionError, 2)
+
+
+def test_a_terminal_gets_a_progress_bar(site: Site) -> None:
+    terminal, device = pty.openpty()
+    environ = {"TERM": "xterm", "NO_COLOR": ""}
+    with site.funker.started("map", "part", env=environ, stderr=device) as process:
+        os.close(device)
+        printed, _ = process.communicate(b'{"nap": 0.3}\n' * 2, WAIT_TIMEOUT_S)
+    with open(terminal, "rb", buffering=0) as screen:
+        assert re.search(r"·+ \d+% \d of 2", screen.read(4096).decode(errors="replace"))
+    assert printed.count(b'"value"') == 2
 
 
 def test_a_group_is_cancelled_with_its_running_jobs() -> None:
@@ -142,8 +195,11 @@ def test_the_command_line_maps_lines_and_files(site: Site, tmp_path: Path) -> No
         path.parent.mkdir()
         path.write_text(path.parent.name)
     mapped = site.funker.ok("map", "part", *paths, "n=2", "--save-to", tmp_path / "out")
-    saved = [Path(json.loads(line)["value"]) for line in mapped.stdout.splitlines()]
+    printed = [json.loads(line) for line in mapped.stdout.splitlines()]
+    assert [line.pop("input") for line in printed] == [*map(str, paths)]
+    saved = [Path(line["value"]) for line in printed]
     assert [path.read_text() for path in saved] == ["aa", "bb"]
     id = mapped.stderr.partition("the group ")[2][:32]
     again = site.funker.ok("jobs", "result", id, "--save-to", tmp_path / "out")
-    assert (again.stdout, {*(tmp_path / "out").iterdir()}) == (mapped.stdout, {*saved})
+    assert [json.loads(line) for line in again.stdout.splitlines()] == printed
+    assert {*(tmp_path / "out").iterdir()} == {*saved}

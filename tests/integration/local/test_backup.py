@@ -5,6 +5,7 @@ from __future__ import annotations
 import io
 import os
 import pty
+import random
 import sqlite3
 import subprocess
 import sys
@@ -27,6 +28,7 @@ from tests.postgres import Postgres
 from tests.waiting import until
 
 ADD = "def handle(x=0, y=0): return x + y"
+FILE = random.Random(1).randbytes(2_500_000)
 #: Runs a command, and prints its peak memory in KiB.
 MEASURE = """
 import resource, subprocess, sys
@@ -48,6 +50,7 @@ class Backup:
     archive: Path
     key: Path
     job: str
+    job_with_file: str
     sha256: str
 
     @property
@@ -57,7 +60,7 @@ class Backup:
 
 @pytest.fixture(scope="module")
 def backup(tmp_path_factory: pytest.TempPathFactory) -> Backup:
-    """A backup of a machine that no longer exists, with a function and a finished job."""
+    """A backup of a machine that no longer exists, with functions, finished jobs and a file."""
     directory = tmp_path_factory.mktemp("backup")
     with TemporaryMachine() as machine:
         machine.up()
@@ -66,10 +69,16 @@ def backup(tmp_path_factory: pytest.TempPathFactory) -> Backup:
         machine.deploy_source(source)
         job = ok(machine, "submit", "add", "x=1", "y=2").stdout.strip()
         ok(machine, "jobs", "result", job)
+        echo = machine.write("import funker\ndef handle(file: funker.File): return file", "echo")
+        ok(machine, "deploy", echo, "--isolation=none")
+        (directory / "file").write_bytes(FILE)
+        job_with_file = ok(machine, "submit", "echo", f"file=@{directory}/file").stdout.strip()
+        ok(machine, "jobs", "result", job_with_file)
         created = ok(
             machine, "backup", directory / "a.age", "--new-key", directory / "a.key", "--json"
         )
-    return Backup(directory / "a.age", directory / "a.key", job, created.json["sha256"])
+    sha256 = created.json["sha256"]
+    return Backup(directory / "a.age", directory / "a.key", job, job_with_file, sha256)
 
 
 @pytest.mark.smoke
@@ -78,6 +87,7 @@ def test_a_restore_brings_functions_and_jobs_back(backup: Backup, machine: Machi
     assert "paused" in ok(machine, *backup.restore).stdout
     assert machine.call("add", x=2, y=3) == 5
     assert ok(machine, "jobs", "result", backup.job).stdout == "3\n"
+    assert ok(machine, "jobs", "result", backup.job_with_file).stdout_bytes == FILE
 
 
 def test_verify_needs_no_backend(backup: Backup, machine: Machine) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import runpy
 import shutil
 import subprocess
@@ -97,3 +98,20 @@ def test_the_definitions_replace_their_functions_in_a_test(tmp_path):
         assert funker.testing.job(app["calls"]).value == RESULTS
     with pytest.raises(TypeError, match="too many arguments"):
         add(1, x=1)
+
+
+def test_a_type_checker_sees_the_signature_of_the_definition(tmp_path):
+    (program := tmp_path / "typed.py").write_text(
+        "from typing import assert_type\n"
+        "import funker\n"
+        "@funker.function(retries=2)\n"
+        "def add(x: int, y: int = 1) -> int: return x + y\n"
+        "assert_type(add(1, y=2), int)\n"
+        "assert_type(add.local(1), int)\n"
+        "add.submit(x='one')\n"
+    )
+    command = [sys.executable, "-m", "mypy", "--follow-imports=silent", program]
+    checked = subprocess.run(
+        command, cwd=EXAMPLES.parent, capture_output=True, text=True, check=False
+    )
+    assert re.findall(r":(\d+): error: .*\[(.*)\]", checked.stdout) == [("7", "arg-type")]

@@ -2,7 +2,9 @@
 
 import dataclasses
 import io
+import itertools
 import json
+import tempfile
 from pathlib import Path
 
 import pydantic
@@ -98,6 +100,66 @@ def test_a_large_file_is_not_sent_if_its_source_has_changed(tmp_path: Path) -> N
     path.write_bytes(b"b" * 2_000_000)
     with funker.testing.functions(upper=upper), pytest.raises(ValueError, match="has changed"):
         file.reference()
+
+
+def large_files(count: int) -> list[funker.File]:
+    """Like a handler that writes each of its results to the same temporary path."""
+    with tempfile.TemporaryDirectory() as directory:
+        files = []
+        for number in range(count):
+            (path := Path(directory, "scratch")).write_bytes(b"%d" % number * 2_000_000)
+            files.append(funker.File(path))
+        return files
+
+
+def test_a_tested_handler_returns_large_files_from_a_temporary_directory() -> None:
+    with funker.testing.functions(large=large_files):
+        called = funker.call("large", count=2)
+    for files in (called, funker.testing.job(large_files, count=2).value):
+        assert [file.read_bytes() for file in files] == [b"0" * 2_000_000, b"1" * 2_000_000]
+    assert large_files(1)[0].read_bytes() == b"0" * 2_000_000
+
+
+FAN_OUTS = {
+    "group": lambda files: funker.function("upper").submit_many(files).results(),
+    "children": lambda files: funker.wait_all(funker.start_children("parts", "upper", files)),
+}
+
+
+@pytest.mark.parametrize("fan_out", FAN_OUTS)
+def test_a_job_fans_out_over_files_with_temporary_names(fan_out: str) -> None:
+    numbers = itertools.count()
+
+    def handle() -> list[funker.File]:
+        files = [funker.File(text, name=f'"{next(numbers)}.txt') for text in (b"a", b"a", b"b")]
+        return FAN_OUTS[fan_out]([{"text": file} for file in files])
+
+    with funker.testing.functions(upper=upper) as calls:
+        assert [file.read_text() for file in funker.testing.job(handle).value] == ["A", "A", "B"]
+    assert len(calls) == 3 < next(numbers)
+
+
+@pytest.mark.parametrize("fan_out", FAN_OUTS)
+@pytest.mark.parametrize(
+    "replayed",
+    [
+        [(b"a", "1"), (b"a", "2"), (b"c", "3")],
+        [(b"a", "2"), (b"a", "1"), (b"b", "3")],
+        [(b"a", "4"), (b"b", "5"), (b"a", "6")],
+    ],
+    ids=["other bytes", "names in another order", "bytes in another order"],
+)
+def test_a_fan_out_over_other_files_stops_the_job(fan_out: str, replayed) -> None:
+    runs = itertools.chain([[(b"a", "1"), (b"a", "2"), (b"b", "3")]], itertools.repeat(replayed))
+
+    def handle() -> list[funker.File]:
+        return FAN_OUTS[fan_out]([funker.File(text, name=name) for text, name in next(runs)])
+
+    with (
+        funker.testing.functions(upper=upper),
+        pytest.raises(funker.FunkerError, match=r"(upper.submit_many|parts).*bytes of a file"),
+    ):
+        funker.testing.job(handle)
 
 
 def test_a_file_that_was_edited_in_place_is_not_passed_on_without_the_edit() -> None:

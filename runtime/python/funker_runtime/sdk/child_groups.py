@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator
-from typing import Any
+from collections.abc import Generator, Iterable, Iterator
+from typing import Any, cast
 from weakref import WeakKeyDictionary
 
 from funker.client import jobs_api
@@ -14,7 +14,7 @@ from funker.client.groups import Group
 from funker.protocol.errors import CallError
 from funker_runtime.sdk import child_jobs, steps
 from funker_runtime.sdk.child_jobs import ChildJob
-from funker_runtime.workflow.flows import drive
+from funker_runtime.workflow.flows import Flow, drive, drive_async
 from funker_runtime.workflow.run import Run
 
 #: Leaves room in a step's name. Journals depend on it.
@@ -25,12 +25,21 @@ _started: WeakKeyDictionary[Run, Counter[str]] = WeakKeyDictionary()
 
 
 def start(submission: Submission, values: Iterable[Any]) -> ChildGroup:
-    run: Run = drive(steps.workflow_flow("start a group"))
+    return cast("ChildGroup", drive(_start_flow(submission, [*values])))
+
+
+async def start_async(submission: Submission, values: Iterable[Any]) -> ChildGroup:
+    return cast("ChildGroup", await drive_async(_start_flow(submission, [*values])))
+
+
+def _start_flow(submission: Submission, values: list[Any]) -> Flow:
+    run: Run = yield from steps.workflow_flow("start a group")
     function = submission.function.name[:_MAX_FUNCTION_LENGTH]
     counts = _started.setdefault(run, Counter())
     counts[function] += 1
-    name = f"group {counts[function]} of {function}"
-    children, id = drive(child_jobs._start_many_flow(name, submission, [*values], as_group=True))
+    # Errors quote the name, so it resembles the handler's code.
+    name = f"{function}.submit_many #{counts[function]}"
+    children, id = yield from child_jobs._start_many_flow(name, submission, values, as_group=True)
     return ChildGroup(id, name, children)
 
 
@@ -47,17 +56,21 @@ class ChildGroup(Group):
         get = value_or_error(errors)
         _refuse_timeout(timeout)
         drive(child_jobs._all_ended_flow(self._children))
-        return [get(_result_of, child) for child in self._children]
+        return [get(self._result_of, index) for index in range(len(self._children))]
+
+    def __await__(self) -> Generator[Any, None, list[Any]]:
+        yield from drive_async(child_jobs._all_ended_flow(self._children)).__await__()
+        return self.results()
 
     def as_completed(
         self, *, errors: Errors = "raise", timeout: float | None = None
     ) -> Iterator[tuple[int, Any]]:
         get = value_or_error(errors)
         _refuse_timeout(timeout)
-        indexes = {child: index for index, child in enumerate(self._children)}
-        while indexes:
-            child = child_jobs.wait_any(indexes)
-            yield indexes.pop(child), get(_result_of, child)
+        if self._children:
+            run: Run = drive(steps.workflow_flow("wait for a child job"))
+            for index in child_jobs._in_order_of_ends(run, self._children):
+                yield index, get(self._result_of, index)
 
     def retry(self) -> int:
         """Wait for all jobs, run the failed ones again, and return how many."""
@@ -74,9 +87,9 @@ class ChildGroup(Group):
             self._children[index] = child_jobs._reach(child._run, name, child.id)
         return retried
 
-
-def _result_of(child: ChildJob) -> Any:
-    return drive(steps.result_flow(child._run, child._operation))
+    def _result_of(self, index: int) -> Any:
+        child = self._children[index]
+        return drive(steps.result_flow(child._run, child._operation))
 
 
 def _refuse_timeout(timeout: float | None) -> None:

@@ -13,6 +13,7 @@ from funker.client.call_encoding import NOTHING, encode_arguments
 from funker.client.functions import Function, Submission
 from funker.client.jobs import Job
 from funker.protocol.errors import FunctionError
+from funker.protocol.file_references import MARKER, without_names
 from funker.protocol.messages import is_id
 from funker_runtime.sdk import steps
 from funker_runtime.workflow import flows
@@ -131,7 +132,7 @@ def _start_flow(
         return submission._with_key(steps.idempotency_key()).submit(value, **kwargs).id
 
     try:
-        digest = _digest([kwargs if value is NOTHING else value], 1)
+        digest = _digest([_body_of(kwargs if value is NOTHING else value)], 1)
     except TypeError:  # the step fails for the same reason, where the handler may expect that
         digest = ""
     starts = {"function": submission.function.name, "digest": digest}
@@ -153,46 +154,57 @@ def _start_many_flow(
     if submission.options.get("idempotency_key"):
         raise TypeError("children can't share an idempotency_key. Use `funker.start_child`")
     if not values and run.has_recorded(f"{name} from 0"):
-        yield from _stop_for_other_values(run, f"{name} from 0")
+        yield from _stop_for_other_values(run, name, has_files=False)
+    bodies = [*map(_body_of, values)]
+    # A file's name doesn't count, because a temporary file has another one in each replay. But the
+    # same names in another order would assign the results to the wrong files.
+    has_files = any(MARKER in body for body in bodies)
+    order = [_digest(sorted(bodies), 0), _digest(bodies, 0)] if has_files else []
     starts = {"function": submission.function.name, "digest": ""}
     children = []
     group_id = ""
     for start in range(0, len(values), BATCH_SIZE):
         batch = values[start : start + BATCH_SIZE]
-        step_name = f"{name} from {start}"
-        digest = _digest(batch, len(values))
+        digest = _digest(map(without_names, bodies[start : start + BATCH_SIZE]), len(values))
+        inputs = {"digest": digest, "order": order} if order else {"digest": digest}
         key = f"{run.job_id}:{name}"
         first = {"key": key, "index": start, "size": len(values)} if as_group else None
-        call = Call(partial(_submit_batch, submission, batch, digest, first), is_blocking=True)
-        started = yield from steps.step_flow(_submit_policy(step_name), call, starts)
-        if started["digest"] != digest:
-            yield from _stop_for_other_values(run, step_name)
+        call = Call(partial(_submit_batch, submission, batch, inputs, first), is_blocking=True)
+        started = yield from steps.step_flow(_submit_policy(f"{name} from {start}"), call, starts)
+        earlier = started.get("order", [])
+        if started["digest"] != digest or (earlier[:1] == order[:1] and earlier != order):
+            yield from _stop_for_other_values(run, name, has_files=has_files)
         ids = started["ids"]
         group_id = started.get("group_id", "")
         children += [_reach(run, f"{name} {number}", id) for number, id in enumerate(ids, start)]
     return children, group_id
 
 
-def _stop_for_other_values(run: Run, step_name: str) -> Flow:
+def _stop_for_other_values(run: Run, name: str, *, has_files: bool) -> Flow:
     message = (
-        f"the step {step_name!r} has started children for other values than this replay has, or in "
-        "another order. Read changing data in a step"
+        f"{name!r} has started children for other values than this replay has, or in another "
+        "order. A job's handler runs again from the top after a wait. Read changing data in a step"
     )
+    if has_files:
+        message += ". If the bytes of a file differ each time, make that file in a step, too"
     yield from steps.stop_flow(run, ReplayDiverged(message))
 
 
-def _digest(batch: list[Any], total: int) -> str:
+def _body_of(value: Any) -> bytes:
+    # Only the step refuses an excluded field, so a journal that has such children replays.
+    return encode_arguments(value, allows_excluded=True)[1]
+
+
+def _digest(bodies: Iterable[bytes], total: int) -> str:
     """Identify the values of one step, and the number of values in all steps."""
     digest = hashlib.sha256(str(total).encode())
-    for value in batch:
-        # Only the step refuses an excluded field, so a journal that has such children replays.
-        body = encode_arguments(value, allows_excluded=True)[1]
+    for body in bodies:
         digest.update(b" %d %b" % (len(body), body))
     return digest.hexdigest()[:DIGEST_LENGTH]
 
 
 def _submit_batch(
-    submission: Submission, values: list[Any], digest: str, first: dict[str, Any] | None
+    submission: Submission, values: list[Any], inputs: dict[str, Any], first: dict[str, Any] | None
 ) -> dict[str, Any]:
     """Submit the jobs of one step. `first` is the place of the first one in a group."""
     requests = []
@@ -202,7 +214,7 @@ def _submit_batch(
             request["group"] = first | {"index": first["index"] + number}
         requests.append(request)
     replies = groups.submit_in_batches(requests, jobs.send_jobs_request)
-    started = {"ids": [jobs.submitted(reply).id for reply in replies], "digest": digest}
+    started = {"ids": [jobs.submitted(reply).id for reply in replies], **inputs}
     return started | {"group_id": replies[0]["group_id"]} if first else started
 
 
@@ -251,6 +263,18 @@ def _any_flow(children: Sequence[ChildJob]) -> Flow:
     run: Run = yield from steps.workflow_flow("wait for a child job")
     with _waiting(run, ChildWait(_operations(children))):
         return (yield from _first_flow(children))
+
+
+def _in_order_of_ends(run: Run, children: Sequence[ChildJob]) -> Iterator[int]:
+    """Yield the index of each child as it ends. A loop of `wait_any` would take quadratic time."""
+    wait = ChildWait(_operations(children))
+    indexes = {operation.name: index for index, operation in enumerate(wait.operations)}
+    for place in run.in_order_of_delivery(wait.operations):
+        with _waiting(run, wait):
+            run.wait([place])
+        if run.is_closed:
+            flows.unwind(run)
+        yield indexes[place.name]
 
 
 def _all_ended_flow(children: Sequence[ChildJob]) -> Flow:

@@ -111,6 +111,15 @@ def test_the_same_file_of_a_key_is_stored_once_and_another_key_gets_another_secr
     assert service.upload()["$file"] != first["$file"]
 
 
+def test_a_replay_tells_files_apart_by_their_bytes_and_not_by_name_or_key(service: Service):
+    def identity(data: bytes, name: str) -> bytes:
+        service.caller = name
+        reference = funker.File(data, name=name).reference(service.run)
+        return file_references.without_names(json.dumps([reference]).encode())
+
+    assert identity(b"a", "ada") == identity(b"a", "bob") != identity(b"b", "bob")
+
+
 def test_each_request_may_be_repeated(service: Service) -> None:
     def twice(call: Call):
         service.run(call)

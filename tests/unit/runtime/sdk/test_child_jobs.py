@@ -66,6 +66,25 @@ def test_each_child_of_a_batch_gets_its_value_and_the_options() -> None:
     assert [job.options["priority"] for job in calls.sent.jobs] == [3, 3]
 
 
+def test_each_replay_gets_the_results_of_a_group_in_the_order_of_their_ends() -> None:
+    orders = []
+
+    def handle():
+        group = funker.function("part").submit_many(range(12))
+        orders.append(order := [])
+        for index, result in group.as_completed():
+            order.append((index, result))
+            if len(order) == 6:
+                funker.sleep("1d")
+        assert [*group.as_completed()] == order
+        funker.sleep("1d")
+
+    with funker.testing.functions(part=lambda x: 2 * x):
+        funker.testing.job(handle)
+    assert sorted(orders[-1]) == [(x, 2 * x) for x in range(12)]
+    assert all(order == orders[-1][: len(order)] for order in orders)
+
+
 def test_only_reading_an_omitted_result_stops_the_job(monkeypatch) -> None:
     monkeypatch.setattr(result_sizes, "MAX_CHILD_RESULT_BYTES", 1)
 
