@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from funker.spec import FunctionSpec
+from funker.spec import FunctionSpec, SpecError
 from funker.spec.adoption.traefik.service_labels import (
     ServiceLabels,
     label_name,
@@ -21,10 +21,10 @@ from funker.spec.policies.http_settings import POLICY_ROWS
 FIX = "Move its Traefik routers to funker_gateway, as in docs/guides/https.md#traefik"
 
 
-def deploy_warnings(spec: FunctionSpec) -> tuple[str, ...]:
-    """Return a warning for each conflict of a function that is about to be deployed."""
-    problems = conflicts(spec.labels | write_policies(spec))
-    return tuple(f"{spec.name}: {problem}. {FIX}" for problem in problems)
+def require_no_conflicts(spec: FunctionSpec) -> None:
+    """Raise `SpecError` if a function that is about to be deployed has a conflict."""
+    if problems := "; ".join(conflicts(spec.labels | write_policies(spec))):
+        raise SpecError("label", problems, hint=f"{FIX}.")
 
 
 def conflicts(service_labels: Mapping[str, str]) -> Iterator[str]:

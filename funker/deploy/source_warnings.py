@@ -16,7 +16,6 @@ from funker.images.source.reader import Source
 from funker.images.source.unconverted_parameters import unconverted_parameters
 from funker.mcp.tool_schema import omitted_keywords, provider_warnings
 from funker.spec import FunctionConfig, FunctionSpec
-from funker.spec.policies.schedule import schedule_warnings
 from funker.spec.signature import LABEL as SIGNATURE
 from funker.spec.signature import MAX_LABEL_CHARS, Signature
 from funker.spec.signature import read as read_signature
@@ -34,9 +33,8 @@ def warnings_of(
 ) -> tuple[str, ...]:
     """Return the warnings. `built` is the function with its image, and the labels of the build."""
     name = config.name or (source.name if source else "")
-    warnings = [f"{name}: {text}" for text in schedule_warnings(config.triggers.schedule)]
     signature = read_signature(built.labels)
-    warnings += _document_warnings(name, signature_of(source, config), signature)
+    warnings = [*_document_warnings(name, signature_of(source, config), signature)]
     if source is None:
         return tuple(warnings)
     warnings += [*_annotation_warnings(name, source), *provider_warnings(name, signature)]

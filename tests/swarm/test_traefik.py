@@ -150,13 +150,14 @@ def test_the_documented_traefik_setup_keeps_existing_routes_and_a_migrated_app_s
     funker.ok("keys", "rm", key)
 
 
-def test_deploy_ls_and_inspect_warn_about_traefik_labels_on_a_function(
-    control_plane, funker, names, site
+def test_ls_and_inspect_warn_about_traefik_labels_on_a_function(
+    control_plane, funker, names, site, docker_command
 ):
     wiki = names("wiki")
-    labels = [f"--label={name}={value}" for name, value in traefik_labels("wiki").items()]
-    deploy = ("deploy", "--public", *labels, *site, wiki)
-    for command in (deploy, deploy, ("ls",), ("inspect", wiki)):
+    funker.ok("deploy", "--public", *site, wiki)
+    labels = [f"--label-add={name}={value}" for name, value in traefik_labels("wiki").items()]
+    docker_command("service", "update", "--detach", "--no-resolve-image", *labels, wiki)
+    for command in (("ls",), ("inspect", wiki)):
         output = str(funker.ok(*command))
         assert "so the autoscaler sees no load" in output
         assert "without the middlewares in its Traefik labels: wiki" in output

@@ -90,6 +90,12 @@ def has_aws_syntax(text: str) -> bool:
     return any(_AWS_FORM.match(entry) for entry, _ in zoned_entries(text))
 
 
+def require_unambiguous(text: str) -> None:
+    """Raise `SpecError` for a new schedule that probably doesn't run when its author expects."""
+    if problems := schedule_warnings(text):
+        raise SpecError("schedule", problems[0])
+
+
 def schedule_warnings(text: str) -> list[str]:
     """Return a warning for each entry with a `?` outside the day fields.
 

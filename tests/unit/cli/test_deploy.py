@@ -121,15 +121,6 @@ def test_a_repository_that_git_distrusts_is_reported(
     assert f"run `git config --global --add safe.directory {source}`" in err
 
 
-@pytest.mark.usefixtures("fake_backend")
-def test_a_new_function_that_is_named_after_handler_py_gets_a_warning(run_cli, tmp_path):
-    file = tmp_path / "handler.py"
-    file.write_text("def handle(): ...")
-    runs = [run_cli("deploy", str(file), *name) for name in ([], [], ["extra"])]
-    assert [out for _, out, _ in runs] == ["handler\n", "handler\n", "extra\n"]
-    assert [f"`funker deploy {file} NAME`" in err for *_, err in runs] == [True, False, False]
-
-
 @pytest.fixture
 def with_dockerfile(write_function, monkeypatch):
     monkeypatch.chdir(write_function("", files={"Dockerfile": "FROM scratch", "tok.txt": "s3cret"}))
@@ -155,3 +146,12 @@ def test_a_deploy_refuses_to_build_without_a_kept_argument(
     code, _, err = run_cli("deploy", ".")
     assert (code, "`--unset build-arg=MOTTO`" in err) == (2, True)
     assert run_cli("deploy", ".", "--build-arg", "MOTTO=other")[0] == 0
+
+
+def test_traefik_labels_that_bypass_the_gateway_are_refused(run_cli, fake_backend, tmp_path):
+    (tmp_path / "handler.py").write_text("def handle(): ...")
+    deploy = ("deploy", str(tmp_path), "wiki", "--label")
+    code, _, err = run_cli(*deploy, "traefik.enable=true")
+    assert (code, "these requests need no token" in err) == (2, True)
+    assert "wiki" not in fake_backend.deployed()
+    assert run_cli(*deploy, "traefik.enable=false")[0] == 0

@@ -209,15 +209,15 @@ def test_each_spelling_of_false_implies_the_same_defaults(tree, text):
 
 @pytest.mark.parametrize("in_file", [False, True])
 @pytest.mark.parametrize("dry_run", [(), ("--dry-run",)])
-def test_a_misread_schedule_gets_a_warning_wherever_it_is_set(
+def test_a_misread_schedule_is_refused_wherever_it_is_set(
     run_cli, fake_backend, tree, in_file, dry_run
 ):
     flags = ("--schedule", "0 12 * * ? *")
     if in_file:
         Path("alone/funker.yaml").write_text("triggers: {schedule: '0 12 * * ? *'}\n")
-    assert (
-        "cron(0 12 * * ? *)" in run_cli("deploy", "alone", *dry_run, *(() if in_file else flags))[2]
-    )
+    code, _, err = run_cli("deploy", "alone", *dry_run, *(() if in_file else flags))
+    assert (code, "cron(0 12 * * ? *)" in err) == (2, True)
+    assert "alone" not in fake_backend.deployed()
 
 
 def test_a_command_for_an_image_isn_t_ignored_silently(run_cli, fake_backend, tree):

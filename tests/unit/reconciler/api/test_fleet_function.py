@@ -263,7 +263,7 @@ def test_a_port_gives_root_no_capabilities_that_an_operator_hasn_t(fleet: FleetH
 
 def test_a_deploy_with_a_key_keeps_the_operator_s_settings(fleet: FleetHarness) -> None:
     """A deployer may repeat a setting, like a project's file."""
-    mounts, labels = ["type=volume,source=data,target=/data"], {"traefik.enable": "true"}
+    mounts, labels = ["type=volume,source=data,target=/data"], {"team": "billing"}
     running = FunctionSpec(
         name="sub",
         image=DIGEST,
