@@ -87,7 +87,9 @@ const cancel = (id, reload) => async () => {
 
 function Failure({ group, isPartial, reload }) {
   const { ids, error } = group, number = ids.length;
-  const similar = new URLSearchParams({ function: group.function, search: error.replace(/\S*\d\S*/g, "").slice(0, 200) });
+  // The jobs of a group may differ in numbers, except in the status of their response.
+  const search = /^(client|server)_error: /.test(error) ? error : error.replace(/\S*\d\S*/g, "");
+  const similar = new URLSearchParams({ function: group.function, search: search.slice(0, 200) });
   return html`
     <li class="problem bad">
       <div>

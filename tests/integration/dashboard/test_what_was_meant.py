@@ -134,12 +134,13 @@ def test_a_group_is_one_row_and_has_a_page(shop, open_dashboard):
 
 def test_failed_jobs_are_grouped_by_their_status(shop, open_dashboard):
     shop.deploy("responds", RESPONDS)
-    for status in (404, 500, 500, 401):
+    for status in (404, 500, 500, 501):
         shop.machine.funker.ok("submit", "responds", f"status={status}")
     page = open_dashboard(shop, shop.admin, "jobs")
     expect(page.get_by_role("heading", level=1)).to_contain_text("4 jobs failed")
     expect(page.locator(".failures li")).to_have_count(3)
-    expect(page.locator(".failures li", has_text="500")).to_contain_text("2 jobs")
+    page.locator(".failures li", has_text="500").get_by_role("link", name="2 jobs").click()
+    expect(page.locator(".jobs li")).to_have_count(2)
 
 
 def test_a_failed_job_shows_the_body_of_its_response(shop, open_dashboard):
