@@ -195,6 +195,12 @@ def test_two_uploads_for_one_file_are_refused(site: Site, function: str, tmp_pat
     assert site.curl(f"/function/{function}", *["-F", f"photo=@{path}"] * 2)[0] == 400
 
 
+def test_an_upload_that_announces_too_much_is_refused_before_its_end(site: Site, tmp_path: Path):
+    (path := tmp_path / "a.png").write_bytes(LARGE)
+    options = ("-H", f"Content-Length: {2**40}", "-m", str(WAIT_TIMEOUT_S))
+    assert site.curl("/function/look", *options, "--data-binary", f"@{path}")[0] == 413
+
+
 def test_the_result_of_an_asynchronous_request_has_its_files(site: Site, tmp_path: Path) -> None:
     (path := tmp_path / "a.png").write_bytes(SMALL)
 

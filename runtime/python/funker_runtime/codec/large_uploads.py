@@ -30,12 +30,14 @@ class SpooledBody:
         """Read a streamed body to its end. Raises `TooLarge` or `BrokenOff`."""
         import tempfile
 
+        headers = dict(call["http"]["headers"]) if call.get("http") else {}
+        if (length := headers.get("content-length", "")).isdecimal():
+            _check_size(int(length))
         spool = tempfile.TemporaryFile()  # noqa: SIM115 - open as long as its files are in use
         weakref.finalize(self, spool.close)
         with open_body(call, b"") as source:
             while data := source.read(CHUNK_BYTES):
-                if spool.tell() + len(data) > MAX_BYTES:
-                    raise TooLarge(f"the body has more than {MAX_BYTES} bytes")
+                _check_size(spool.tell() + len(data))
                 spool.write(data)
         spool.flush()
         self.size = spool.tell()
@@ -64,6 +66,11 @@ class SpooledBody:
             return io.BufferedReader(_Section(self, start, end - start))
 
         return File._received(open_section, end - start, name, content_type)
+
+
+def _check_size(size: int) -> None:
+    if size > MAX_BYTES:
+        raise TooLarge(f"the body has more than {MAX_BYTES} bytes")
 
 
 class _Section(SizedReader):
