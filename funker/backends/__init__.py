@@ -6,6 +6,7 @@ models, errors       the values and exceptions of those interfaces
 swarm                runs replicas as Docker Swarm services
 local                runs replicas as processes on this machine
 steps                the steps of a change, which can run, undo and describe themselves
+controllers          runs the controllers of a reconciler's pass, and their actions
 deployment           the deploy procedure that both backends share
 operations           lets one command at a time change a function
 url_check            requests a web app's URL from its new version

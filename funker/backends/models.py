@@ -19,6 +19,7 @@ from funker.spec.policies.http_settings import HttpSettings
 if TYPE_CHECKING:  # every command loads this module, and few need the parser of Traefik's labels
     from funker.backends.errors import UrlCheckFailed
     from funker.protocol.anchors.usage import Sample
+    from funker.protocol.key_permissions import Key
     from funker.spec.adoption.settings import Adoption
 
 
@@ -385,6 +386,23 @@ class AdoptedObservation(NamedTuple):
     #: Seconds until they have to be observed again, even if the fleet reports no change.
     valid_for_s: float = math.inf
     traefiks: Sequence[ReportedTraefik] = ()
+
+
+class Observation(NamedTuple):
+    """All that one pass of the reconciler reads from a backend."""
+
+    #: All functions, including those from stack files, sorted by name.
+    functions: Sequence[DeployedFunction]
+    #: All keys except the controller's own, including those of the functions.
+    keys: Sequence[Key] = ()
+    holds: Holds = Holds()
+    adopted: AdoptedObservation = AdoptedObservation()
+    #: The latest one, which an earlier pass has started.
+    measurement: Measurement = Measurement()
+    #: The addresses and networks with which Docker replaces those of clients.
+    nat_networks: Sequence[str] = ()
+    #: What is wrong with nodes, images and addresses.
+    conditions: Sequence[Condition] = ()
 
 
 @dataclass(frozen=True, slots=True)

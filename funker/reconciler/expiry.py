@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import logging
-import threading
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from functools import partial
 
+from funker.backends.controllers import Action, FleetSnapshot
 from funker.backends.interfaces.combined import EnvironmentBackend
-from funker.backends.models import DeployedFunction
 from funker.deploy import deployed_environment
 from funker.deploy.deployed_environment import expired
 from funker.protocol.errors import FunkerError
@@ -20,31 +20,25 @@ RETRY_DELAY_S = 60.0
 
 
 class Expiry:
-    """Removes environments in a background thread, since a `cleanup` function may take a minute."""
+    """Removes environments one at a time. A `cleanup` function may take a minute."""
 
     def __init__(self, backend: EnvironmentBackend) -> None:
         self._backend = backend
-        self._thread = threading.Thread()
         #: The earliest time of the next attempt for each expired environment, by its function
         #: names.
         self._retry_at: dict[frozenset[str], float] = {}
 
-    def observe(self, functions: Sequence[DeployedFunction]) -> None:
-        """Start removing one expired environment, unless a removal is running."""
-        if self._thread.is_alive():
-            return
-        labels = [(function.name, function.labels) for function in functions]
-        self._retry_at = {
-            names: self._retry_at.get(names, 0.0)
-            for names in map(frozenset, expired(labels, time.time()))
-        }
+    def reconcile(self, snapshot: FleetSnapshot) -> Iterator[Action]:
+        labels = [(function.name, function.labels) for function in snapshot.functions]
+        if groups := [*map(frozenset, expired(labels, time.time()))]:
+            yield Action("remove an expired environment", partial(self._remove_next, groups))
+
+    def _remove_next(self, groups: Sequence[frozenset[str]]) -> None:
+        self._retry_at = {names: self._retry_at.get(names, 0.0) for names in groups}
         # Earliest first, so that slow, failing removals can't starve the other environments.
-        names = min(self._retry_at, key=self._retry_at.__getitem__, default=None)
-        if names is not None and self._retry_at[names] <= time.monotonic():
-            self._thread = threading.Thread(
-                target=self._remove, args=(names,), name="funker-expiry", daemon=True
-            )
-            self._thread.start()
+        names = min(self._retry_at, key=self._retry_at.__getitem__)
+        if self._retry_at[names] <= time.monotonic():
+            self._remove(names)
 
     def _remove(self, names: frozenset[str]) -> None:
         """Remove one environment, after checking that no deploy has renewed it in the meantime."""

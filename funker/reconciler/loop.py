@@ -1,9 +1,9 @@
 """The reconcile loop. Its process holds the Docker socket and accepts input only from the router.
 
-Each pass observes the functions, sends a snapshot to the router, receives the router's metrics, and
-executes the resulting commands. A pass runs when the fleet changes, and periodically. When the
-router reports queued calls, the loop scales without observing first. The tasks of adopted services
-are observed more often, and start a pass only if they have changed.
+Each pass reads the fleet once, runs the controllers on that, sends a snapshot to the router,
+receives the router's metrics, and executes the resulting commands. A pass runs when the fleet
+changes, and periodically. When the router reports queued calls, the loop scales without observing
+first. The tasks of adopted services are observed more often, and start a pass only if they change.
 
 `planner` makes the decisions, and this module does the I/O and reads the clock. While the engine or
 the router is unreachable, the loop keeps retrying and logs the error once.
@@ -24,9 +24,10 @@ from concurrent.futures import Executor, ThreadPoolExecutor
 from typing import Any, TypeVar
 
 from funker.backends import open_fleet
+from funker.backends.controllers import Controller, Controllers, FleetSnapshot
 from funker.backends.errors import BackendError
 from funker.backends.interfaces.fleet import Fleet
-from funker.backends.models import DeployedFunction
+from funker.backends.models import AdoptedObservation, DeployedFunction, Observation
 from funker.protocol.conditions import Condition
 from funker.protocol.errors import FunkerError
 from funker.reconciler import backups, notifications
@@ -90,20 +91,17 @@ class Reconciler:
         rollouts: RolloutExecutor,
         pending_functions: PendingFunctions = lambda: (),
         jobs_problem: JobsProblem = lambda: None,
-        on_observed: Callable[[Sequence[DeployedFunction]], None] = lambda _: None,
-        backup_reports: Callable[[], Sequence[Condition]] = lambda: (),
+        controllers: Sequence[Controller[FleetSnapshot]] = (),
+        backup_conditions: Callable[[], Sequence[Condition]] = lambda: (),
         prometheus_url: str = "",
-        on_unhealthy: Callable[[Sequence[str], float], None] = lambda *_: None,
-        recover: Callable[[Sequence[DeployedFunction]], None] = lambda _: None,
         cpu_windows: Windows = DEFAULT_WINDOWS,
     ) -> None:
-        self._recover = recover
-        self._on_unhealthy = on_unhealthy
+        self._controllers = Controllers(controllers)
+        self._conditions: Sequence[Condition] = ()
         self._prometheus = Prometheus(prometheus_url)
         self._adopted: Sequence[DeployedFunction] = ()
         self._observe_adopted_at = math.inf
-        self._backup_reports = backup_reports
-        self._on_observed = on_observed
+        self._backup_conditions = backup_conditions
         self._fleet = fleet
         self._jobs_problem = jobs_problem
         self._rollouts = rollouts
@@ -222,29 +220,27 @@ class Reconciler:
             self._planner.rollouts.load(records)
             self._has_loaded_rollouts = True
         self._planner.rollouts.begin_observation()
-        observed = await self._run_in(self._fleet_thread, self._fleet.observe)
-        self._planner.keys = await self._run_in(self._fleet_thread, self._fleet.keys)
-        self._planner.observe_holds(await self._run_in(self._fleet_thread, self._fleet.holds))
-        self._planner.nat_networks = await self._run_in(
-            self._fleet_thread, self._fleet.nat_networks
-        )
-        self._planner.record_lost_nodes(self._fleet.lost_nodes(), time.monotonic())
-        self._planner.fleet_reports = self._fleet.conditions()
-        await self._run_in(self._fleet_thread, self._recover, observed)
-        await self._observe_adopted()
-        self._planner.measurement = self._fleet.measurement()
+        observed = await self._run_in(self._fleet_thread, self._read_fleet)
         self._engine.record_success()
-        self._on_observed(observed)
+        self._conditions = observed.conditions
+        self._planner.keys = observed.keys
+        self._planner.observe_holds(observed.holds)
+        self._planner.nat_networks = observed.nat_networks
+        self._planner.measurement = observed.measurement
+        self._record_adopted(observed.adopted)
         now = time.monotonic()
-        commands = self._planner.observe(observed, now)
+        commands = self._planner.observe(observed.functions, now)
         await self._sync_with_router(commands + self._planner.observe_adopted(self._adopted, now))
 
-    async def _observe_adopted(self) -> None:
-        """Raises `BackendError`, after which only a complete observation tries again."""
-        self._observe_adopted_at = math.inf
-        self._adopted, valid_for_s, self._planner.traefiks = await self._run_in(
-            self._fleet_thread, self._fleet.observe_adopted
-        )
+    def _read_fleet(self) -> Observation:
+        """Observe the fleet, and run the controllers. Blocks."""
+        now = time.monotonic()
+        observed = self._fleet.observe()
+        own = self._controllers.run(FleetSnapshot(now, observed.functions, self._planner.unhealthy))
+        return observed._replace(conditions=[*observed.conditions, *own])
+
+    def _record_adopted(self, observed: AdoptedObservation) -> None:
+        self._adopted, valid_for_s, self._planner.traefiks = observed
         self._observe_adopted_at = time.monotonic() + valid_for_s
         metrics = (service.adopted and service.adopted.settings.metric for service in self._adopted)
         self._prometheus.watch({metric.query for metric in metrics if metric})
@@ -253,9 +249,11 @@ class Reconciler:
         """Observe only the adopted services. If they have changed, act on that and return True."""
         previous = self._adopted, self._planner.traefiks
         try:
-            await self._observe_adopted()
-        except BackendError:  # the next observation logs the engine's error
+            observed = await self._run_in(self._fleet_thread, self._fleet.observe_adopted)
+        except BackendError:  # the next complete observation tries again, and logs the error
+            self._observe_adopted_at = math.inf
             return False
+        self._record_adopted(observed)
         if (self._adopted, self._planner.traefiks) == previous:
             return False
         await self._sync_with_router(self._planner.observe_adopted(self._adopted, time.monotonic()))
@@ -268,7 +266,6 @@ class Reconciler:
             status.get("jobs_age_s")
         )
         commands = [*commands, *self._planner.on_status(status, time.monotonic(), time.time())]
-        self._on_unhealthy(self._planner.unhealthy, time.monotonic())
         if await self._execute(commands) or has_jobs_update:
             await self._send_snapshot()
 
@@ -295,7 +292,7 @@ class Reconciler:
         return status
 
     async def _report(self) -> dict[str, Any]:
-        self._planner.backup_reports = self._backup_reports()
+        self._planner.conditions = [*self._backup_conditions(), *self._conditions]
         self._planner.adopted.readings = self._prometheus.readings
         self._planner.adopted.is_stale = self._engine.is_unreachable
         body = self._planner.snapshot(time.monotonic(), time.time(), self._pending_functions())
@@ -414,11 +411,9 @@ async def _serve() -> None:
             RolloutExecutor(backend, fleet),
             api_handler.context.deploys.pending_functions,
             backend.jobs_problem,
-            Expiry(backend).observe,
+            [Recovery(backend), Expiry(backend), UnhealthyRestarts(backend)],
             backups.start(os.environ, backend),
             os.environ.get("FUNKER_PROMETHEUS", ""),
-            UnhealthyRestarts(backend).observe,
-            Recovery(backend).observe,
             Windows(*map(float, os.environ.get("FUNKER_TEST_CPU_WINDOWS", "").split())),
         )
         server = fleet_function.serve(os.environ, api_handler)

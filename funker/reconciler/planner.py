@@ -18,7 +18,7 @@ from __future__ import annotations
 
 import json
 import math
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -111,14 +111,11 @@ class Planner:
         self.nat_networks: Sequence[str] = ()
         #: Why the job service can't run. None if it can.
         self.jobs_problem: FunkerError | None = None
-        #: The backend's reports on missing images and on the registry's disk.
-        self.fleet_reports: Sequence[Condition] = ()
-        self.backup_reports: Sequence[Condition] = ()
+        #: What the controllers have found in the last pass, and the state of scheduled backups.
+        self.conditions: Sequence[Condition] = ()
         #: The functions whose replicas are all unhealthy. Empty while the router is silent.
         self.unhealthy: Sequence[str] = ()
         self._key_grace_period = KeyGracePeriod()
-        #: The nodes that are down, each with the time at which that was first observed.
-        self._lost_nodes: dict[str, float] = {}
 
     @property
     def is_urgent(self) -> bool:
@@ -279,10 +276,6 @@ class Planner:
         """Record a failed scaling operation. It is logged later, if the function still exists."""
         self._autoscaler.on_scale_failed(name, reason, now)
 
-    def record_lost_nodes(self, names: Iterable[str], now: float) -> None:
-        """Record which nodes are down, and since when."""
-        self._lost_nodes = {name: self._lost_nodes.get(name, now) for name in names}
-
     def snapshot(self, now: float, unix: float, pending: Sequence[DeployedFunction] = ()) -> bytes:
         """Return the body of a SNAPSHOT message. `unix` is wall-clock time.
 
@@ -299,7 +292,12 @@ class Planner:
         else:
             body = {"base": base, "changes": self._active_entries(now, unix)}
             self._deactivate_sleeping(now)
-        body["conditions"] = [condition.to_json() for condition in self._conditions(now)]
+        conditions = [*self.conditions]
+        if self.jobs_problem is not None:
+            conditions.append(
+                Condition("bad", "jobs", self.jobs_problem.message, self.jobs_problem.hint)
+            )
+        body["conditions"] = [condition.to_json() for condition in conditions]
         if self.traefiks:
             body["traefiks"] = [traefik._asdict() for traefik in self.traefiks]
         return json.dumps(body).encode()
@@ -385,17 +383,6 @@ class Planner:
             name: state for name, state in active if now < state.asleep_since + INACTIVE_AFTER_S
         }
         self._autoscaler.restrict_to(self._active)
-
-    def _conditions(self, now: float) -> Iterator[Condition]:
-        """Yield the conditions of backups, images, the job service and nodes."""
-        yield from self.backup_reports
-        yield from self.fleet_reports
-        if self.jobs_problem is not None:
-            yield Condition("bad", "jobs", self.jobs_problem.message, self.jobs_problem.hint)
-        for name, since in self._lost_nodes.items():
-            message = f"the node {name} is down, and its replicas don't count"
-            hint = f"bring it back. If it is lost for good: `docker node rm {name}`"
-            yield Condition("bad", "node", message, hint).aged_by(now - since)
 
     def on_repaired(self, name: str) -> list[Command]:
         """Record that the backend started missing replicas. Logged once per function."""

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import logging
-import threading
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator
+from functools import partial
 
+from funker.backends.controllers import Action, FleetSnapshot
 from funker.backends.errors import Busy, Overtaken
 from funker.backends.interfaces.combined import DeployBackend
-from funker.backends.models import DeployedFunction
 from funker.backends.operations.held import held_records
 from funker.backends.operations.record import ENDED
 from funker.deploy import rollout_steps
@@ -22,32 +22,30 @@ from funker.spec.rollout import RolloutRecord, version_id
 
 log = logging.getLogger(__name__)
 
-#: Minimum seconds between two attempts for a function.
+#: Seconds between two attempts for a function.
 RETRY_DELAY_S = 2.0
 #: Seconds for which a worker that has stopped for a migration waits for its own, pending deploy.
 PAUSED_WORKER_TIMEOUT_S = 30.0
 
 
 class Recovery:
-    """Recovers each function in a background thread, since its replicas may drain for minutes."""
+    """Recovers each function in an action of its own, since its replicas may drain for minutes."""
 
     def __init__(self, backend: DeployBackend) -> None:
         self._backend = backend
         self._operations = backend.operations
-        self._threads: dict[str, threading.Thread] = {}
         #: When each function was first seen stopped without a record, on the monotonic clock.
         self._stopped_since: dict[str, float] = {}
 
-    def observe(self, functions: Sequence[DeployedFunction]) -> None:
-        """Start the recoveries that are due. Raises `BackendError`."""
-        now = time.monotonic()
+    def reconcile(self, snapshot: FleetSnapshot) -> Iterator[Action]:
+        """Raises `BackendError`."""
+        now = time.monotonic()  # an earlier time would shorten the leases
         records = self._operations.store.observe(now)
-        self._threads = {name: each for name, each in self._threads.items() if each.is_alive()}
         due = {name for name, record in records.items() if not record.expires}
         # The rollback of a stack leaves no record.
         stopped = {
             function.name: function
-            for function in functions
+            for function in snapshot.functions
             if function.is_stopped_for_update
             and (function.name not in records or records[function.name].phase == ENDED)
             and (
@@ -59,11 +57,8 @@ class Recovery:
             is_recent = now < self._stopped_since[name] + PAUSED_WORKER_TIMEOUT_S
             if not (function.spec.worker and is_recent and name in self._backend.pending_deploys()):
                 due.add(name)
-        for name in due - self._threads.keys():
-            self._threads[name] = threading.Thread(
-                target=self._run, args=(name,), name="recovery", daemon=True
-            )
-            self._threads[name].start()
+        for name in due:
+            yield Action(f"recover {name}", partial(self._run, name), RETRY_DELAY_S)
 
     def _run(self, name: str) -> None:
         try:
@@ -73,7 +68,6 @@ class Recovery:
             pass
         except FunkerError as error:
             log.warning("can't recover %s: %s", name, error.message, extra={"function": name})
-        time.sleep(RETRY_DELAY_S)
 
     def _recover(self, name: str) -> None:
         backend, held = self._backend, held_records.get()[name]

@@ -8,9 +8,10 @@ the old replicas serve meanwhile.
 from __future__ import annotations
 
 import logging
-import threading
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
+from functools import partial
 
+from funker.backends.controllers import Action, FleetSnapshot
 from funker.backends.interfaces.replicas import ReplicaManager
 from funker.protocol.errors import FunkerError
 from funker.util.backoff import Backoff
@@ -22,38 +23,38 @@ MAX_CONCURRENT_RESTARTS = 4
 
 
 class UnhealthyRestarts:
-    """Restarts each function in a background thread, since a preflight may take minutes."""
+    """Restarts each function in an action of its own, since a preflight may take minutes."""
 
     def __init__(self, backend: ReplicaManager) -> None:
         self._backend = backend
         self._unhealthy: Collection[str] = ()
-        self._threads: dict[str, threading.Thread] = {}
+        #: Whether each restart that was asked for has ended.
+        self._restarts: dict[str, bool] = {}
         self._backoffs: dict[str, Backoff] = {}
 
-    def observe(self, unhealthy: Collection[str], now: float) -> None:
-        """Start the restarts that are due. `now` is monotonic time."""
-        self._unhealthy = unhealthy
-        for name, thread in list(self._threads.items()):
-            if not thread.is_alive():
-                del self._threads[name]
+    def reconcile(self, snapshot: FleetSnapshot) -> Iterator[Action]:
+        now = snapshot.now
+        self._unhealthy = unhealthy = snapshot.unhealthy
+        for name, has_ended in list(self._restarts.items()):
+            if has_ended:
+                del self._restarts[name]
                 self._backoffs.setdefault(name, Backoff()).record(now)
         self._backoffs = {
             name: backoff
             for name, backoff in self._backoffs.items()
-            if name in unhealthy or name in self._threads or not backoff.is_reset(now)
+            if name in unhealthy or name in self._restarts or not backoff.is_reset(now)
         }
         due = [
             name
             for name in unhealthy
-            if name not in self._threads and self._backoffs.get(name, Backoff()).allows(now)
+            if name not in self._restarts and self._backoffs.get(name, Backoff()).allows(now)
         ]
         # First attempts come first, so that functions that keep failing can't starve the others.
         due.sort(key=lambda name: name in self._backoffs)
-        for name in due[: MAX_CONCURRENT_RESTARTS - len(self._threads)]:
-            self._threads[name] = threading.Thread(
-                target=self._restart, args=(name,), name="funker-restart", daemon=True
-            )
-            self._threads[name].start()
+        for name in due[: MAX_CONCURRENT_RESTARTS - len(self._restarts)]:
+            self._restarts[name] = False
+        for name in self._restarts:
+            yield Action(f"restart {name}", partial(self._restart, name))
 
     def _restart(self, name: str) -> None:
         extra = {"function": name}
@@ -63,5 +64,7 @@ class UnhealthyRestarts:
         except FunkerError as error:
             log.warning("%s isn't restarted: %s", name, error.message, extra=extra)
             return
+        finally:
+            self._restarts[name] = True
         outcome = "its unhealthy replicas were replaced" if replicas else "no restart is needed now"
         log.info("%s: %s", name, outcome, extra=extra)

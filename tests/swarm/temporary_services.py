@@ -10,7 +10,7 @@ from docker import DockerClient
 from docker.models.services import Service
 
 from funker.backends.swarm import pruning_job
-from funker.backends.swarm.storage import node_jobs
+from funker.backends.swarm.temporary_service import NODE_JOB_LABEL, NODE_JOB_NAME
 from funker.backends.swarm.volumes import holder
 
 
@@ -19,10 +19,10 @@ def lasting_services(manager: DockerClient) -> list[Service]:
     return [
         service
         for service in manager.services.list()
-        if node_jobs.LABEL not in service.attrs["Spec"]["Labels"] and not is_temporary(service.name)
+        if NODE_JOB_LABEL not in service.attrs["Spec"]["Labels"] and not is_temporary(service.name)
     ]
 
 
 def is_temporary(name: str) -> bool:
     """Whether a service, container or config belongs to one of those services."""
-    return name.startswith((node_jobs.NAME, pruning_job.NAME, holder.NAME))
+    return name.startswith((NODE_JOB_NAME, pruning_job.NAME, holder.NAME))

@@ -248,10 +248,10 @@ def test_preflight_services_of_killed_deploys_are_removed(
         swarm.deploy(spec.changed(env={"A": "1"}))
         assert preflights() == []
         abandon_preflight()
-        preflight.remove_abandoned_preflights(connection)
+        preflight.remove_abandoned_preflights(connection, connection.api.services())
         assert len(preflights()) == 1  # the preflight's deploy may still run
         monkeypatch.setattr(preflight, "_ABANDONED_AGE_S", 0.0)
-        preflight.remove_abandoned_preflights(connection)
+        preflight.remove_abandoned_preflights(connection, connection.api.services())
         assert preflights() == []
         abandon_preflight()
     swarm.remove(spec.name)

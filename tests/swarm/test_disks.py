@@ -19,9 +19,9 @@ import pytest
 from funker.backends.swarm.control_plane import saved_settings
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.docker_context import Endpoint
-from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.log_rotation import LOG_DRIVER
 from funker.backends.swarm.services.network import STACK, STACK_LABEL
+from funker.backends.swarm.snapshot import read_snapshot
 from funker.backends.swarm.storage.monitor import StorageMonitor
 from funker.backends.swarm.temporary_service import MANUAL_BACKUP, SCHEDULED_BACKUP
 from funker.images.builder import Image
@@ -104,8 +104,7 @@ class Installation:
     def monitor(self) -> StorageMonitor:
         """Return a monitor like the reconciler's, whose checks run without their delays."""
         monitor = StorageMonitor(self.engine)
-        services = Services(self.engine).functions()
-        monitor.observe({service["Spec"]["Name"]: service for service in services})
+        monitor.reconcile(read_snapshot(self.engine))
         return monitor
 
     def up_with_registry(self) -> Finished:

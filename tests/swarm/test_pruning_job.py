@@ -31,11 +31,14 @@ def test_pruning_removes_old_images_unless_a_service_or_version_uses_them(
     )
     with closing(connect()) as swarm:
         # A controller that earlier tests have left running may have a pruning job of its own.
-        until(lambda: pruning_job.remove_if_finished(swarm), "the end of an earlier job")
+        until(
+            lambda: pruning_job.remove_if_finished(swarm, swarm.api.services()),
+            "the end of an earlier job",
+        )
         assert pruning_job.start(swarm)
         assert not pruning_job.start(swarm), "one at a time"
         until(
-            lambda: pruning_job.remove_if_finished(swarm), within=60
+            lambda: pruning_job.remove_if_finished(swarm, swarm.api.services()), within=60
         )  # the swarm has no events for tasks
     engine.api.remove_config(version["ID"])
     left = {image.id for image in engine.images.list()}

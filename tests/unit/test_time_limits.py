@@ -11,7 +11,7 @@ from ruamel.yaml import YAML
 from funker.backends import restarts
 from funker.backends.local import forked_module, rollout
 from funker.backends.local.builder import snapshot
-from funker.backends.swarm import fleet
+from funker.backends.swarm import housekeeping
 from funker.backends.swarm.control_plane import component_update
 from funker.backends.swarm.control_plane.up import apply as apply_up
 from funker.backends.swarm.relay import client, process
@@ -308,7 +308,7 @@ ORDER: dict[str, list[tuple[float, float, str]]] = {
             "a request by key reports why it failed"),
         (deploy_requests.PROGRESS_WAIT_S, fleet_client._TIMEOUT_S,
             "a deploy by key goes on while the controller has nothing to report"),
-        (tasks.PROGRESS_TIMEOUT_S, fleet._UNUSED_KEY_MIN_AGE_S,
+        (tasks.PROGRESS_TIMEOUT_S, housekeeping._UNUSED_KEY_MIN_AGE_S,
             "a function's key stays until the function is there"),
         (fleet_client._TIMEOUT_S,
          min(content.UNUSED_GRACE_S, snapshot.UNUSED_SNAPSHOT_TTL_S, unused_images.MIN_AGE_S),

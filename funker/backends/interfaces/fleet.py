@@ -8,13 +8,9 @@ from typing import Protocol
 from funker.backends.models import (
     AdoptedAction,
     AdoptedObservation,
-    DeployedFunction,
-    Holds,
-    Measurement,
+    Observation,
 )
-from funker.protocol.conditions import Condition
 from funker.protocol.errors import FunkerError
-from funker.protocol.key_permissions import Key
 from funker.spec.access import Exposure
 
 
@@ -24,32 +20,14 @@ class Fleet(Protocol):
     Not thread-safe, except that `wait` may run concurrently with the other methods.
     """
 
-    def observe(self) -> list[DeployedFunction]:
-        """Return all functions, including those from stack files, sorted by name."""
+    def observe(self) -> Observation:
+        """Read the backend once, and start its own upkeep without waiting for that."""
 
     def observe_adopted(self) -> AdoptedObservation:
-        """Return the adopted services, and those that are being handed back, sorted by name."""
+        """Observe only the adopted services, whose tasks may change between two passes."""
 
     def act_on_adopted(self, name: str, action: AdoptedAction) -> None:
         """Store a record, start an inspection, or roll back. Later observations show the result."""
-
-    def measurement(self) -> Measurement:
-        """Return the latest measurement of the observed services, without waiting for one."""
-
-    def lost_nodes(self) -> list[str]:
-        """Return the names of the nodes that were down at the last `observe`."""
-
-    def nat_networks(self) -> list[str]:
-        """Return the addresses and networks with which Docker replaces those of clients."""
-
-    def conditions(self) -> list[Condition]:
-        """Return the known problems with images and their storage, without waiting for a check."""
-
-    def keys(self) -> list[Key]:
-        """Return all keys except the controller's own, including the observed functions' keys."""
-
-    def holds(self) -> Holds:
-        """Return the current holds, and remove those that have ended."""
 
     def wait(self, seconds: float) -> None:
         """Block until something may have changed, for at most `seconds`."""

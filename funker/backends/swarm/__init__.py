@@ -2,6 +2,8 @@
 
 backend             implements `Backend`, for the CLI
 fleet               implements `Fleet`, for the reconciler
+snapshot            what one pass of the fleet reads, and gives to its controllers
+housekeeping        the controllers for volumes, lost nodes and cleanups
 stack_versions      remembers the versions of a stack's function, for the fleet
 engine              the connection to a Docker engine
 services            translates between function specs and Docker services

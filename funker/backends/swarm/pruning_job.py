@@ -61,14 +61,14 @@ def start(engine: Engine) -> bool:
     return bool(config)
 
 
-def remove_if_finished(engine: Engine) -> bool:
+def remove_if_finished(engine: Engine, listed: Sequence[Service]) -> bool:
     """Remove a finished pruning job. Returns False if the job is still running."""
     services = Services(engine)
     with engine.errors():
-        for service in _jobs(engine):
+        for service in _jobs(listed):
             if not is_finished(service, services.tasks(service), now=time.time()):
                 return False
-        remove(engine)
+        remove(engine, listed)
     return True
 
 
@@ -83,8 +83,8 @@ def is_finished(service: Service, tasks: Sequence[Task], *, now: float) -> bool:
     return (bool(nodes) and ended == nodes) or now - unix_time(service["CreatedAt"]) > TIMEOUT_S
 
 
-def remove(engine: Engine) -> None:
-    for service in _jobs(engine):
+def remove(engine: Engine, listed: Sequence[Service]) -> None:
+    for service in _jobs(listed):
         with contextlib.suppress(docker.errors.NotFound):
             engine.api.remove_service(service["ID"])
     for config in engine.api.configs(filters={"name": NAME}):
@@ -93,8 +93,7 @@ def remove(engine: Engine) -> None:
                 engine.api.remove_config(config["ID"])
 
 
-def _jobs(engine: Engine) -> list[Service]:
-    services: list[Service] = engine.api.services(filters={"name": NAME})
+def _jobs(services: Sequence[Service]) -> list[Service]:
     return [service for service in services if _belongs_to_job(service["Spec"])]
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple, Unpack
 
 from funker.backends.errors import Removed
@@ -50,6 +50,9 @@ ONE_OFF_RESOURCES: ResourceRequirements = {"Limits": {"MemoryBytes": 256 * 2**20
 PREFLIGHT_LABEL = "funker.trial"
 #: Marks the service of a `funker exec`. The value is the function's name.
 EXEC_LABEL = "funker.exec"
+#: Marks the services that check or change a node's storage. The value is `true` or a job's kind.
+NODE_JOB_LABEL = "funker.storage-job"
+NODE_JOB_NAME = "funker-storage"
 #: The prefixes of the names of the services that a backup starts.
 MANUAL_BACKUP = "funker-backup"
 SCHEDULED_BACKUP = "funker-scheduled-backup"
@@ -116,11 +119,11 @@ def _remove(engine: Engine, name: str, *, wait: bool) -> None:
         Services(engine).remove(service, wait=wait, quietly=True)
 
 
-def remove_ended_commands(engine: Engine) -> None:
+def remove_ended_commands(engine: Engine, listed: Iterable[Service]) -> None:
     """Remove the services whose `funker exec` was killed. Their tasks end by themselves."""
     services = Services(engine)
     with engine.errors():
-        for service in engine.api.services(filters={"label": EXEC_LABEL}):
+        for service in (each for each in listed if EXEC_LABEL in labels_of(each)):
             with contextlib.suppress(Removed):
                 if any(state_of(task) in TERMINAL_STATES for task in services.tasks(service)):
                     services.remove(service, wait=False)

@@ -6,6 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from funker.backends.controllers import FleetSnapshot
 from funker.backends.errors import BackendError
 from funker.reconciler import expiry
 from funker.spec import FunctionSpec
@@ -59,6 +60,7 @@ def test_environments_that_cannot_be_removed_block_no_others(
     remover = expiry.Expiry(backend)
     for _ in range(5):
         specs = backend.specs.values()
-        remover.observe([SimpleNamespace(name=spec.name, labels=spec.labels) for spec in specs])
-        remover._thread.join(2)
+        functions = [SimpleNamespace(name=spec.name, labels=spec.labels) for spec in specs]
+        (action,) = remover.reconcile(FleetSnapshot(0.0, functions))
+        action.run()
     assert backend.attempts == attempts

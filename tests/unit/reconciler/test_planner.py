@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from funker.backends.models import DeployedFunction
-from funker.protocol.conditions import Condition, causes
+from funker.protocol.conditions import causes
 from funker.protocol.key_permissions import Key
 from funker.reconciler.commands import Command, LogMessage, RepairReplicas
 from funker.reconciler.planner import (
@@ -22,7 +22,7 @@ from funker.reconciler.planner import (
 )
 from funker.spec import CallPolicy, ScalePolicy, Triggers
 from funker.spec.environments import EnvironmentLabel
-from tests.conditions import problem_of, reported
+from tests.conditions import failure, problem_of, reported
 from tests.deployed import deployed
 
 STEP_S = 0.5
@@ -218,8 +218,7 @@ def test_a_snapshot_has_functions_and_keys(harness: PlannerHarness) -> None:
     fields["triggers"] = Triggers(subscribe="orders.*")
     fields["max_body"] = 2**26
     harness.observe(add_function(name="shop_add", calls=calls, **fields))
-    harness.planner.record_lost_nodes(["node3"], harness.now - 40)
-    harness.planner.record_lost_nodes(["node3"], harness.now)
+    harness.planner.conditions = [failure("node")]
     assert json.loads(harness.planner.snapshot(harness.now, 1700000000.0)) == {
         "functions": {
             "shop_add": {
@@ -254,15 +253,7 @@ def test_a_snapshot_has_functions_and_keys(harness: PlannerHarness) -> None:
         "keys": [],
         "environments": [],
         "nat_networks": [],
-        "conditions": [
-            Condition(
-                "bad",
-                "node",
-                "the node node3 is down, and its replicas don't count",
-                "bring it back. If it is lost for good: `docker node rm node3`",
-                age_s=40.0,
-            ).to_json()
-        ],
+        "conditions": [failure("node").to_json()],
     }
 
 

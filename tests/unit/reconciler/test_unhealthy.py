@@ -2,67 +2,55 @@
 
 from __future__ import annotations
 
-import queue
-import threading
-
+from funker.backends.controllers import FleetSnapshot
 from funker.backends.errors import DeployFailed
 from funker.reconciler.unhealthy import MAX_CONCURRENT_RESTARTS, UnhealthyRestarts
 from funker.util.backoff import INITIAL_DELAY_S
 
 
 class FakeBackend:
-    """Its preflights fail once the test lets them finish."""
-
-    def __init__(self):
-        self.begun = queue.SimpleQueue()
-        self.may_finish = threading.Event()
+    """Its preflights fail."""
 
     def restart(self, name, *, only_if):
-        self.begun.put((name, only_if))
-        assert self.may_finish.wait(30)
+        self.restarted, self.is_needed = name, only_if
         raise DeployFailed("the database is down")
 
-    def finish(self):
-        """Let the running restarts fail, and return their functions."""
-        self.may_finish.set()
-        for thread in threading.enumerate():
-            if thread.name == "funker-restart":
-                thread.join()
-        self.may_finish.clear()
-        return [self.begun.get()[0] for _ in range(self.begun.qsize())]
+
+def actions_of(restarts, unhealthy, now):
+    return [*restarts.reconcile(FleetSnapshot(now, unhealthy=unhealthy))]
+
+
+def finish(backend, actions):
+    """Let the restarts fail, and return their functions."""
+    return [action.run() or backend.restarted for action in actions]
 
 
 def test_a_function_has_one_restart_at_a_time_and_backs_off_after_it():
     backend = FakeBackend()
     restarts = UnhealthyRestarts(backend)
-    restarts.observe(["shop"], 0)
-    restarts.observe(["shop"], 100)
-    assert backend.finish() == ["shop"]
-    restarts.observe(["shop"], 120)
-    restarts.observe([], 121)
-    restarts.observe(["shop"], 119 + INITIAL_DELAY_S)
-    assert backend.finish() == []
-    restarts.observe(["shop"], 120 + INITIAL_DELAY_S)
-    assert backend.finish() == ["shop"]
+    (first,) = actions_of(restarts, ["shop"], 0)
+    (same,) = actions_of(restarts, ["shop"], 100)
+    assert first.name == same.name
+    assert finish(backend, [first]) == ["shop"]
+    for unhealthy, now in ((["shop"], 120), ([], 121), (["shop"], 119 + INITIAL_DELAY_S)):
+        assert actions_of(restarts, unhealthy, now) == []
+    assert finish(backend, actions_of(restarts, ["shop"], 120 + INITIAL_DELAY_S)) == ["shop"]
 
 
 def test_a_recovery_during_the_preflight_cancels_the_restart():
     backend = FakeBackend()
     restarts = UnhealthyRestarts(backend)
-    restarts.observe(["shop"], 0)
-    _, is_needed = backend.begun.get(timeout=30)
-    assert is_needed()
-    restarts.observe([], 1)
-    assert not is_needed()
-    backend.finish()
+    finish(backend, actions_of(restarts, ["shop"], 0))
+    assert backend.is_needed()
+    actions_of(restarts, [], 1)
+    assert not backend.is_needed()
 
 
 def test_few_restarts_run_at_once_and_every_function_gets_its_turn():
     backend = FakeBackend()
     restarts = UnhealthyRestarts(backend)
     names = [f"app{number}" for number in range(2 * MAX_CONCURRENT_RESTARTS)]
-    restarts.observe(names, 0)
-    first = backend.finish()
+    actions_of(restarts, names, 0)
+    first = finish(backend, actions_of(restarts, names, 1))
     assert len(first) == MAX_CONCURRENT_RESTARTS
-    restarts.observe(names, 1000)
-    assert sorted(first + backend.finish()) == names
+    assert sorted(first + finish(backend, actions_of(restarts, names, 1000))) == names

@@ -1,6 +1,6 @@
 """Observes and scales adopted services, for the reconciler.
 
-The engine has events for services, but none for tasks. So services are listed after an event, and
+The engine has events for services, but none for tasks. So services are read after an event, and
 tasks are polled: often while they change, once a second while a service is awake, and never while
 it sleeps. Traefik's tasks are polled too, because the gateway recognizes it by their addresses.
 """
@@ -10,7 +10,7 @@ from __future__ import annotations
 import contextlib
 import math
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field, replace
 
 from funker.backends.errors import BackendError, Removed
@@ -127,18 +127,18 @@ class AdoptedFleet:
     def __contains__(self, name: str) -> bool:
         return name in self._observed
 
-    @property
-    def has_volumes(self) -> bool:
-        return any(needs_keeper(each.service["Spec"]) for each in self._observed.values())
-
     def by_service_id(self) -> dict[str, DeployedFunction]:
         observed = self._observed.values()
         return {each.service["ID"]: each.function for each in observed if each.function}
 
-    def observe(self) -> AdoptedObservation:
+    def observe(self, listed: tuple[int, Sequence[Service]] | None = None) -> AdoptedObservation:
+        """`listed` has an event count, and all services as of a later time."""
         now = self._clock()
-        if (count := self._event_count()) != self._listed_count or now >= self._resync_at:
-            self._list_services(now)
+        count, services = listed or (self._event_count(), None)
+        # A pass comes a little early, which spares a listing between two passes.
+        resync_at = self._resync_at - (RESYNC_INTERVAL_S / 6 if listed else 0.0)
+        if count != self._listed_count or now >= resync_at:
+            self._list_services(now, services)
             self._listed_count = count
             self._resync_at = now + RESYNC_INTERVAL_S
         self._poll_tasks(now)
@@ -189,13 +189,13 @@ class AdoptedFleet:
     def _is_in_use(self) -> bool:
         return bool(self._observed or self._trusted_traefiks)
 
-    def _list_services(self, now: float) -> None:
+    def _list_services(self, now: float, listed: Sequence[Service] | None) -> None:
         previous_layout = self._listing.layout if self._listing else None
         is_needed = previous_layout is None or previous_layout.ownerships or self._is_in_use
-        if not (is_needed or self._has_labelled_service()):
+        if not (is_needed or listed is None or any(map(_has_adopting_label, listed))):
             return
         records = ADOPTIONS.all(SwarmStore(self._engine))
-        listing = list_swarm(self._engine, previous_layout)
+        listing = list_swarm(self._engine, previous_layout, listed)
         if self._keep_up_with_owners(listing):  # the autoscaler must not see half of a rollback
             listing = list_swarm(self._engine, listing.layout)
         self._listing = services, layout = listing
@@ -301,12 +301,6 @@ class AdoptedFleet:
         ]
         self._poll_traefiks_at = _aligned(now, TRAEFIK_POLL_INTERVAL_S) if traefiks else math.inf
 
-    def _has_labelled_service(self) -> bool:
-        with self._engine.errors():
-            return any(
-                self._engine.api.services(filters={"label": label}) for label in ADOPTING_LABELS
-            )
-
     def _updated(self, new: _Observed, *, has_new_layout: bool) -> _Observed:
         observed = self._observed.get(new.service["Spec"]["Name"])
         if observed is None or observed.service["ID"] != new.service["ID"]:
@@ -363,6 +357,10 @@ class AdoptedFleet:
             docker_request=observed.docker_request,
         )
         return self._leaving.apply(replace(function, adopted=adopted), now)
+
+
+def _has_adopting_label(service: Service) -> bool:
+    return not labels_of(service).keys().isdisjoint(ADOPTING_LABELS)
 
 
 def _next_poll_at(function: DeployedFunction, changed_at: float, now: float) -> float:

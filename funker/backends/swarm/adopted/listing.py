@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from typing import NamedTuple
 
 from funker.backends.models import DeployedFunction
@@ -26,20 +26,33 @@ class SwarmListing(NamedTuple):
     layout: SwarmLayout
 
 
-def list_swarm(engine: Engine, previous: SwarmLayout | None = None) -> SwarmListing:
-    """List the swarm. Networks never change, so the `previous` ones are kept if they suffice."""
+def list_swarm(
+    engine: Engine, previous: SwarmLayout | None = None, listed: Iterable[Service] | None = None
+) -> SwarmListing:
+    """List the swarm, apart from its services if these were just `listed`.
+
+    Networks never change, so the `previous` ones are kept if they suffice.
+    """
     with engine.errors():
-        services = {service["Spec"]["Name"]: service for service in engine.api.services()}
+        listed = engine.api.services() if listed is None else listed
+        services = {service["Spec"]["Name"]: _without_counts(service) for service in listed}
         used = {id for service in services.values() for id in networks_of(service["Spec"])}
         networks = previous.networks if previous else {}
         if previous is None or not used <= networks.keys():
-            listed = engine.api.networks(filters={"scope": "swarm"})
-            networks = {network["Id"]: network for network in listed}
+            found = engine.api.networks(filters={"scope": "swarm"})
+            networks = {network["Id"]: network for network in found}
         nodes = sorted(engine.api.nodes(), key=lambda node: str(node["ID"]))
     has_volumes = any(is_adoptable(s) and local_mounts(s["Spec"]) for s in services.values())
     homes = volume_store.load(engine) if has_volumes else Homes()
     # After the services, because a write is announced before it is sent.
     return SwarmListing(services, SwarmLayout(nodes, networks, homes, load_ownerships(engine)))
+
+
+def _without_counts(service: Service) -> Service:
+    """They change with its tasks, which isn't a change of the service."""
+    service = service.copy()
+    service.pop("ServiceStatus", None)
+    return service
 
 
 def list_tasks(

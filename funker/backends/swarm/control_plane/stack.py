@@ -90,7 +90,7 @@ def down(engine: Engine) -> list[str]:
             "`docker service scale NAME=1` starts a replica"
         )
     with engine.errors():
-        pruning_job.remove(engine)
+        pruning_job.remove(engine, engine.api.services())
         node_jobs.remove(engine)
         sleep_memory.FIGURES.remove(SwarmStore(engine))
         backup_service.stop(engine)

@@ -14,7 +14,7 @@ from funker.backends.swarm.exec_command import other_node, own_node
 from funker.backends.swarm.services import placement
 from funker.backends.swarm.services.availability import require_undrained
 from funker.backends.swarm.services.service_reader import container_of
-from funker.backends.swarm.temporary_service import remove_ended_commands
+from funker.backends.swarm.temporary_service import EXEC_LABEL, remove_ended_commands
 
 
 def run(engine: Engine, function: Service, command: OneOffCommand) -> int:
@@ -27,7 +27,8 @@ def run(engine: Engine, function: Service, command: OneOffCommand) -> int:
             f"can't run a command of {function['Spec']['Name']}: {reason}",
             hint="`funker nodes` shows the state of each node.",
         )
-    remove_ended_commands(engine)
+    with engine.errors():
+        remove_ended_commands(engine, engine.api.services(filters={"label": EXEC_LABEL}))
     eligible = {node["ID"] for node in placement.eligible_nodes(template, nodes)}
     if own_id in eligible:
         try:

@@ -14,7 +14,7 @@ import contextlib
 import copy
 import secrets
 import time
-from collections.abc import Callable
+from collections.abc import Iterable
 
 from funker.backends.errors import (
     BackendError,
@@ -33,7 +33,12 @@ from funker.backends.swarm.services import logs
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.references import ensure_function_network
 from funker.backends.swarm.services.separation import separate
-from funker.backends.swarm.services.service_reader import networks_of, unix_time, variables_of
+from funker.backends.swarm.services.service_reader import (
+    labels_of,
+    networks_of,
+    unix_time,
+    variables_of,
+)
 from funker.backends.swarm.services.service_spec import NO_HEALTH_CHECK
 from funker.backends.swarm.services.tasks import PROGRESS_TIMEOUT_S, TaskWatch
 from funker.backends.swarm.temporary_service import PREFLIGHT_LABEL, running
@@ -131,22 +136,14 @@ def preflight_spec(desired_spec: ServiceSpec, nonce: str) -> ServiceSpec:
 
 def remove_preflights(engine: Engine, function: str) -> None:
     """Remove the function's preflights, which killed deploys may have left behind."""
-    _remove_matching(engine, f"{PREFLIGHT_LABEL}={function}", lambda _: True)
-
-
-def remove_abandoned_preflights(engine: Engine) -> None:
-    """Remove all preflights that are too old to belong to a running deploy."""
-    now = time.time()
-    _remove_matching(
-        engine,
-        PREFLIGHT_LABEL,
-        lambda service: now - unix_time(service["CreatedAt"]) > _ABANDONED_AGE_S,
-    )
-
-
-def _remove_matching(engine: Engine, label: str, is_abandoned: Callable[[Service], bool]) -> None:
     with engine.errors():
-        preflights: list[Service] = engine.api.services(filters={"label": label})
-        for service in preflights:
-            if is_abandoned(service):
-                Services(engine).remove(service, wait=False)
+        for service in engine.api.services(filters={"label": f"{PREFLIGHT_LABEL}={function}"}):
+            Services(engine).remove(service, wait=False)
+
+
+def remove_abandoned_preflights(engine: Engine, services: Iterable[Service]) -> None:
+    """Remove the preflights among them that are too old to belong to a running deploy."""
+    for service in services:
+        age_s = time.time() - unix_time(service["CreatedAt"])
+        if PREFLIGHT_LABEL in labels_of(service) and age_s > _ABANDONED_AGE_S:
+            Services(engine).remove(service, wait=False)

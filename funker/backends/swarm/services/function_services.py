@@ -76,11 +76,15 @@ class Services:
         return [node for node in self._nodes if is_down(node)]
 
     def functions(self) -> list[Service]:
-        """Return the functions' services with replica counts, excluding replicas on down nodes."""
+        """Return the functions' services, as `with_counts` does."""
+        return [*filter(is_function, self.with_counts({"label": FUNCTION_LABEL})[0])]
+
+    def with_counts(
+        self, filters: dict[str, str] | None = None
+    ) -> tuple[list[Service], Sequence[Node]]:
+        """Return services with replica counts, excluding replicas on down nodes, and all nodes."""
         with self._engine.errors():
-            services: list[Service] = self._engine.api.services(
-                filters={"label": FUNCTION_LABEL}, status=True
-            )
+            services: list[Service] = self._engine.api.services(filters=filters, status=True)
             self._nodes = self._engine.api.nodes()
             lost = Counter(
                 task["ServiceID"]
@@ -89,10 +93,9 @@ class Services:
                 if state_of(task) == "running"
             )
         for service in services:
-            if lost_count := lost[service["ID"]]:
-                counts = service["ServiceStatus"]
-                counts["RunningTasks"] = max(0, counts["RunningTasks"] - lost_count)
-        return [service for service in services if is_function(service)]
+            if (lost_count := lost[service["ID"]]) and (counts := service.get("ServiceStatus")):
+                counts["RunningTasks"] = max(0, counts.get("RunningTasks", 0) - lost_count)
+        return services, self._nodes
 
     def function(self, name: str) -> Service:
         """Return the function with this full or short name.

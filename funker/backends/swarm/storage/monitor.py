@@ -13,22 +13,21 @@ from __future__ import annotations
 
 import logging
 import math
-import threading
 import time
-from collections.abc import Callable, Iterator, Mapping, Set
+from collections.abc import Iterator, Mapping, Sequence, Set
+from functools import partial
 from typing import NamedTuple
 
+from funker.backends.controllers import Action
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Node, Service
-from funker.backends.swarm.services import components, node_images
-from funker.backends.swarm.services.network import STACK_LABEL
+from funker.backends.swarm.services import node_images
 from funker.backends.swarm.services.placement import hostname, matching_nodes, node_state
 from funker.backends.swarm.services.service_reader import container_of, labels_of
+from funker.backends.swarm.snapshot import SwarmSnapshot
 from funker.backends.swarm.storage import node_jobs
 from funker.backends.swarm.storage.error_log import ErrorLog
-from funker.backends.swarm.storage.puller import ImagePuller
 from funker.backends.swarm.storage.registry import Registry, is_in_registry
-from funker.backends.swarm.storage.registry_health import RegistryHealth
 from funker.images.missing_images import is_missing
 from funker.protocol.conditions import Condition
 from funker.spec.labels import UNPUSHED_LABEL
@@ -48,7 +47,7 @@ COLLECT_INTERVAL_S = 3600.0
 FIRST_COLLECT_DELAY_S = 600.0
 #: Minimum interval between checks of this node. Pruning causes an event for each image.
 _DEBOUNCE_S = 2.0
-#: Maximum time between two passes of the loop.
+#: Interval between searches for nodes that have returned.
 _TICK_S = 10.0
 #: The filter for the engine's events after which this node is checked.
 IMAGE_EVENTS = {"type": ["image"], "event": ["delete"]}
@@ -68,20 +67,20 @@ class _Use(NamedTuple):
 
 
 class StorageMonitor:
-    """Runs in its own thread. Other threads may call `observe`, `conditions` and `close`."""
-
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
-        self._closing = threading.Event()
-        #: The functions' services by name.
+        #: From the latest snapshot, because a check may take minutes.
         self._services: Mapping[str, Service] = {}
+        self._controller: Mapping[str, Service] = {}
+        #: `SwarmSnapshot.image_events` at the last check of this node. None if another is due.
+        self._checked_events: int | None = None
+        self._checked_elsewhere_at = time.monotonic() - CHECK_INTERVAL_S + RECHECK_INTERVAL_S
+        self._collect_at = time.monotonic() + FIRST_COLLECT_DELAY_S
         #: The names of the places that lack an image, by the function and its image.
         self._missing_here: Mapping[tuple[str, str], str] = {}
         self._missing_elsewhere: Mapping[tuple[str, str], str] = {}
         self._is_registry_full = False
         self._errors = ErrorLog(engine)
-        self._registry_health = RegistryHealth(engine)
-        self._puller = ImagePuller(engine, self._registry_health.is_unreachable)
         self._unused_images = node_images.Expiry(engine)
         self._local_node_id = ""
         self._nodes: Mapping[str, Node] = {}
@@ -90,17 +89,11 @@ class StorageMonitor:
         #: When each other node's list of images was last verified or emptied, by node ID.
         self._verified_at: dict[str, float] = {}
 
-    def observe(self, services: Mapping[str, Service]) -> None:
-        self._services = services
-        self._puller.observe(services)
-
-    def conditions(self) -> list[Condition]:
-        return [
-            *self._storage_reports(),
-            *self._unpushed_functions(),
-            *self._registry_health.conditions(time.monotonic()),
-            *self._puller.conditions(),
-        ]
+    def reconcile(self, snapshot: SwarmSnapshot) -> list[Action | Condition]:
+        self._services, self._controller = snapshot.functions, snapshot.controller
+        interval_s = _TICK_S if snapshot.image_events == self._checked_events else _DEBOUNCE_S
+        check = Action("check the storage", partial(self._check, snapshot), interval_s, _DEBOUNCE_S)
+        return [check, *self.conditions(), *self._unpushed_functions()]
 
     def _unpushed_functions(self) -> Iterator[Condition]:
         """Report the functions that a failed push keeps from running on the other nodes."""
@@ -114,7 +107,7 @@ class StorageMonitor:
                 message = f"Runs only on {node}, because its push failed. Deploy it again"
                 yield Condition("bad", "unpushed", message, subject=name)
 
-    def _storage_reports(self) -> list[Condition]:
+    def conditions(self) -> list[Condition]:
         services = self._services
         missing = {**self._missing_elsewhere, **self._missing_here}
         reports = [
@@ -126,38 +119,24 @@ class StorageMonitor:
             reports.append(disk_space.REGISTRY_FULL)
         return reports
 
-    def close(self) -> None:
-        self._closing.set()
-
-    def run(self, wait_for_image_event: Callable[[float], bool]) -> None:
-        """Run until `close`. The argument waits up to a timeout, and returns whether one came."""
-        # A pull or a registry that doesn't respond can block for minutes, so each has a thread.
-        for run in (self._puller.run, self._registry_health.run):
-            threading.Thread(target=run, args=[self._closing], daemon=True).start()
-        checked_at = time.monotonic() - CHECK_INTERVAL_S + RECHECK_INTERVAL_S
-        collect_at = time.monotonic() + FIRST_COLLECT_DELAY_S
-        is_stale = True
-        while not self._closing.wait(_DEBOUNCE_S):
-            is_stale |= wait_for_image_event(_TICK_S)
-            if self._closing.is_set():
-                return
-            if is_stale:
-                with self._errors.attempt("check the images of this node"):
-                    self.check_this_node()
-                    is_stale = False
-            self.check_returned_nodes()
-            if time.monotonic() >= collect_at:
-                self.collect()
-                collect_at = time.monotonic() + COLLECT_INTERVAL_S
-            has_problem = bool(self._storage_reports())
-            interval_s = RECHECK_INTERVAL_S if has_problem else CHECK_INTERVAL_S
-            if time.monotonic() >= checked_at + interval_s:
-                known = self._missing_elsewhere.keys()
-                self.check_elsewhere()
-                if self._missing_elsewhere.keys() - known:
-                    collect_at = 0.0  # restores an image that was deployed during its removal
-                is_stale = True  # an image may have been loaded again, or be unused by now
-                checked_at = time.monotonic()
+    def _check(self, snapshot: SwarmSnapshot) -> None:
+        """Run the checks that are due."""
+        if snapshot.image_events != self._checked_events:
+            with self._errors.attempt("check the images of this node"):
+                self.check_this_node()
+                self._checked_events = snapshot.image_events
+        self.check_returned_nodes(snapshot.nodes)
+        if time.monotonic() >= self._collect_at:
+            self.collect()
+            self._collect_at = time.monotonic() + COLLECT_INTERVAL_S
+        interval_s = RECHECK_INTERVAL_S if self.conditions() else CHECK_INTERVAL_S
+        if time.monotonic() >= self._checked_elsewhere_at + interval_s:
+            known = self._missing_elsewhere.keys()
+            self.check_elsewhere()
+            if self._missing_elsewhere.keys() - known:
+                self._collect_at = 0.0  # restores an image that was deployed during its removal
+            self._checked_events = None  # an image may have been loaded again, or be unused by now
+            self._checked_elsewhere_at = time.monotonic()
 
     def check_this_node(self) -> None:
         """Check the images that this node has pulled, or alone has. Raises Docker's errors."""
@@ -172,7 +151,7 @@ class StorageMonitor:
     def check_elsewhere(self) -> None:
         """Check the registry, and the images that each other node has pulled, or alone has."""
         with self._errors.attempt("check the images"):
-            controller = self._controller()
+            controller = self._controller
             if "reconciler" not in controller:  # it is being removed
                 return
             uses = self._read_uses()
@@ -182,13 +161,12 @@ class StorageMonitor:
                 if node_id != self._local_node_id and node_state(node) == "ready":
                     self._check_node(controller["reconciler"], node, uses)
 
-    def check_returned_nodes(self) -> None:
+    def check_returned_nodes(self, nodes: Sequence[Node]) -> None:
         """Check the nodes that are available again. Maintenance often includes pruning."""
         with self._errors.attempt("check the nodes that have returned"):
-            nodes: list[Node] = self._engine.api.nodes()
             absent = {node["ID"] for node in nodes if node_state(node) != "ready"}
             returned = [node for node in nodes if node["ID"] in self._absent - absent]
-            if returned and (reconciler := self._controller().get("reconciler")):
+            if returned and (reconciler := self._controller.get("reconciler")):
                 uses = self._read_uses()
                 for node in returned:
                     self._verified_at.pop(node["ID"], None)
@@ -198,7 +176,7 @@ class StorageMonitor:
     def collect(self) -> None:
         """Remove the registry's unused images."""
         with self._errors.attempt("remove unused images from the registry"):
-            registry = self._registry(self._controller())
+            registry = self._registry(self._controller)
             result = registry.collect() if registry else None
             if result and any(result.values()):
                 megabytes = result["freed_bytes"] / 1e6
@@ -267,10 +245,6 @@ class StorageMonitor:
     def _only_node(self, service: Service) -> str:
         nodes = matching_nodes(service["Spec"]["TaskTemplate"], self._nodes.values())
         return str(nodes[0]["ID"]) if len(nodes) == 1 else ""
-
-    def _controller(self) -> dict[str, Service]:
-        services = self._engine.api.services(filters={"label": STACK_LABEL})
-        return {components.component_of(service): service for service in services}
 
     def _registry(self, controller: Mapping[str, Service]) -> Registry | None:
         has_registry = controller.keys() >= {"registry", "reconciler"}

@@ -16,16 +16,13 @@ from funker.backends.swarm.services.network import STACK_LABEL
 from funker.backends.swarm.services.placement import hostname
 from funker.backends.swarm.services.service_reader import container_of, stack_of
 from funker.backends.swarm.temporary_service import (
+    NODE_JOB_LABEL,
+    NODE_JOB_NAME,
     NodeOutput,
     container_like,
     output_of_nodes,
     run_on_nodes,
 )
-
-#: The name of the temporary service, or its prefix.
-NAME = "funker-storage"
-#: Marks the temporary services, and those of the puller. Its value is `true` or a job's kind.
-LABEL = "funker.storage-job"
 
 
 def run(
@@ -37,13 +34,15 @@ def run(
 ) -> dict[str, Any]:
     """Run `python3 -m ARGUMENTS` as the reconciler's user, for its JSON. Raises `BackendError`."""
     container = _container(reconciler, arguments, mounts)
-    labels = {STACK_LABEL: stack_of(reconciler), LABEL: "true"}
-    output = run_on_nodes(engine, NAME, container, [node], labels=labels).get(node["ID"], "")
+    labels = {STACK_LABEL: stack_of(reconciler), NODE_JOB_LABEL: "true"}
+    output = run_on_nodes(engine, NODE_JOB_NAME, container, [node], labels=labels).get(
+        node["ID"], ""
+    )
     try:
         return dict(json.loads(output))
     except ValueError, TypeError:
         reason = output or "its container didn't start"
-        raise BackendError(f"{NAME} has failed on {hostname(node)}: {reason}") from None
+        raise BackendError(f"{NODE_JOB_NAME} has failed on {hostname(node)}: {reason}") from None
 
 
 def run_for_lines(
@@ -60,16 +59,18 @@ def run_for_lines(
 
     Jobs of different kinds, or on different nodes, may run at the same time.
     """
-    name = f"{NAME}-{kind}-{node['ID']}"
+    name = f"{NODE_JOB_NAME}-{kind}-{node['ID']}"
     container = _container(reconciler, arguments, mounts)
-    labels = {STACK_LABEL: stack_of(reconciler), LABEL: kind}
+    labels = {STACK_LABEL: stack_of(reconciler), NODE_JOB_LABEL: kind}
     outputs = output_of_nodes(engine, name, container, [node], labels=labels, timeout_s=timeout_s)
     return list(outputs.get(node["ID"], NodeOutput()).lines)
 
 
 def remove(engine: Engine, *, kind: str = "") -> None:
     """Remove the services that a stopped reconciler has left behind: all, or those of one kind."""
-    for service in engine.api.services(filters={"label": f"{LABEL}={kind}" if kind else LABEL}):
+    for service in engine.api.services(
+        filters={"label": f"{NODE_JOB_LABEL}={kind}" if kind else NODE_JOB_LABEL}
+    ):
         with contextlib.suppress(docker.errors.NotFound):
             engine.api.remove_service(service["ID"])
 

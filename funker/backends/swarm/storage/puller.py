@@ -3,18 +3,18 @@
 These are nodes that have joined or returned since the deploy, were too slow for it, or have lost an
 image. The functions of stack files get their images this way, too.
 
-The same thread excludes the nodes whose pulls fail, and lifts the exclusions that no longer help.
+The puller also excludes the nodes whose pulls fail, and lifts the exclusions that no longer help.
 Waiting for a rejected replica isn't enough, because a node may take 30 s to reject one.
 """
 
 from __future__ import annotations
 
 import logging
-import threading
-import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 
+from funker.backends.controllers import Action
 from funker.backends.swarm import image_distribution, node_exclusion
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Node, Service
@@ -22,9 +22,9 @@ from funker.backends.swarm.services import node_images
 from funker.backends.swarm.services.network import STACK, STACK_LABEL
 from funker.backends.swarm.services.placement import hostname
 from funker.backends.swarm.services.service_reader import container_of
-from funker.backends.swarm.storage import node_jobs
-from funker.backends.swarm.storage.error_log import ErrorLog
+from funker.backends.swarm.snapshot import SwarmSnapshot
 from funker.backends.swarm.storage.registry import is_in_registry
+from funker.backends.swarm.temporary_service import NODE_JOB_LABEL
 from funker.protocol.conditions import Condition
 from funker.util.backoff import Backoff
 
@@ -46,44 +46,34 @@ class _Failures:
 
 
 class ImagePuller:
-    """Runs in its own thread. Other threads may call `observe` and `conditions`."""
-
     def __init__(self, engine: Engine, is_unreachable: Callable[[str], bool]) -> None:
         """`is_unreachable` returns whether the registry of an image is known to be down."""
         self._engine = engine
         self._is_unreachable = is_unreachable
-        self._errors = ErrorLog(engine)
         self._exclusions = node_exclusion.Expiry(engine)
-        self._services: Mapping[str, Service] = {}
         #: By node ID and image. Replaced as a whole, because other threads read it.
         self._failures: Mapping[tuple[str, str], _Failures] = {}
 
-    def observe(self, services: Mapping[str, Service]) -> None:
-        self._services = services
-
-    def conditions(self) -> list[Condition]:
-        """Return one condition that names all nodes that can't pull."""
+    def reconcile(self, snapshot: SwarmSnapshot) -> Iterator[Action | Condition]:
+        pull = partial(self.pull_missing, snapshot)
+        yield Action("pull the images of functions", pull, _INTERVAL_S, _INTERVAL_S)
         names = {
             failures.hostname
             for failures in self._failures.values()
             if failures.attempts >= REPORTED_FAILURES
         }
-        message = f"images of functions can't be pulled on {', '.join(sorted(names))}"
-        hint = "see `funker nodes`; a private registry needs `funker up --with-registry-auth`"
-        return [Condition("bad", "pull", message, hint)] if names else []
+        if names:
+            message = f"images of functions can't be pulled on {', '.join(sorted(names))}"
+            hint = "see `funker nodes`; a private registry needs `funker up --with-registry-auth`"
+            yield Condition("bad", "pull", message, hint)
 
-    def run(self, closing: threading.Event) -> None:
-        while not closing.wait(_INTERVAL_S):
-            with self._errors.attempt("pull the images of functions"):
-                self.pull_missing(time.monotonic())
-
-    def pull_missing(self, now: float) -> None:
+    def pull_missing(self, snapshot: SwarmSnapshot) -> None:
         """Pull each missing image, unless a retry isn't due yet. Raises Docker's errors."""
-        nodes: list[Node] = self._engine.api.nodes()
-        self._exclusions.check(self._services.values(), nodes, now)
+        services, nodes, now = snapshot.functions.values(), snapshot.nodes, snapshot.now
+        self._exclusions.check(services, nodes, now)
         missing = [
             (service, node_images.nodes_without_image(service["Spec"]["TaskTemplate"], nodes))
-            for service in self._services.values()
+            for service in services
         ]
         keys = {_key(node, service) for service, targets in missing for node in targets}
         self._failures = {key: value for key, value in self._failures.items() if key in keys}
@@ -117,7 +107,7 @@ class ImagePuller:
             service["Spec"],
             nodes,
             timeout_s=image_distribution.PULL_TIMEOUT_S,
-            labels={STACK_LABEL: STACK, node_jobs.LABEL: "true"},
+            labels={STACK_LABEL: STACK, NODE_JOB_LABEL: "true"},
         )
         errors = {**dict.fromkeys(result.unfinished, "it takes too long"), **result.failed}
         name = service["Spec"]["Name"]

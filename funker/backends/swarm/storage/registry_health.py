@@ -7,22 +7,22 @@ up, even a refusal, so the check needs no login and pulls nothing.
 from __future__ import annotations
 
 import re
-import threading
-import time
+from collections.abc import Iterator, Sequence
+from functools import partial
 from typing import NamedTuple
 
 import docker.errors
 import requests
 
+from funker.backends.controllers import Action
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Node, Service
 from funker.backends.swarm.services import components
 from funker.backends.swarm.services.function_services import Services
-from funker.backends.swarm.services.network import STACK_LABEL
 from funker.backends.swarm.services.placement import hostname, matching_nodes, node_state
 from funker.backends.swarm.services.service_reader import variables_of
 from funker.backends.swarm.services.tasks import is_running
-from funker.backends.swarm.storage.error_log import ErrorLog
+from funker.backends.swarm.snapshot import SwarmSnapshot
 from funker.backends.swarm.storage.registry import is_in_registry
 from funker.protocol.conditions import Condition
 
@@ -48,54 +48,46 @@ class _Outage(NamedTuple):
 
 
 class RegistryHealth:
-    """Runs in its own thread. Other threads may call `conditions` and `is_unreachable`."""
-
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
-        self._errors = ErrorLog(engine)
+        self._next_request_at = 0.0
         self._outage: _Outage | None = None
 
-    def conditions(self, now: float) -> list[Condition]:
-        if (outage := self._outage) is None:
-            return []
-        message = f"the registry is down, so images can't be pushed or pulled: {outage.reason}"
-        hint = "bring it back; `funker nodes` shows missing images"
-        return [Condition("bad", "registry", message, hint).aged_by(now - outage.since)]
+    def reconcile(self, snapshot: SwarmSnapshot) -> Iterator[Action | Condition]:
+        check = partial(self._check, snapshot)
+        yield Action("check whether the registry is up", check, CHECK_INTERVAL_S, CHECK_INTERVAL_S)
+        if outage := self._outage:
+            message = f"the registry is down, so images can't be pushed or pulled: {outage.reason}"
+            hint = "bring it back; `funker nodes` shows missing images"
+            yield Condition("bad", "registry", message, hint).aged_by(snapshot.now - outage.since)
 
     def is_unreachable(self, image: str) -> bool:
         """Whether the image is in the built-in registry, and that has no replica."""
         outage = self._outage
         return outage is not None and outage.is_stopped and is_in_registry(image)
 
-    def run(self, closing: threading.Event) -> None:
-        next_request_at = 0.0
-        while not closing.wait(CHECK_INTERVAL_S):
-            if is_due := time.monotonic() >= next_request_at:
-                next_request_at = time.monotonic() + _REQUEST_INTERVAL_S
-            with self._errors.attempt("check whether the registry is up"):
-                self.check(sends_request=is_due or self._outage is not None)
-
-    def check(self, *, sends_request: bool = True) -> None:
-        """Without a request, only the built-in registry's tasks count. Raises Docker's errors."""
-        services = self._engine.api.services(filters={"label": STACK_LABEL})
-        controller = {components.component_of(service): service for service in services}
+    def _check(self, snapshot: SwarmSnapshot) -> None:
+        """Between two requests, only the built-in registry's tasks count."""
+        if is_due := snapshot.now >= self._next_request_at:
+            self._next_request_at = snapshot.now + _REQUEST_INTERVAL_S
+        sends_request = is_due or self._outage is not None
+        controller = snapshot.controller
         reconciler = controller.get("reconciler")
         variables = variables_of(reconciler["Spec"]) if reconciler else {}
         registry = variables.get("FUNKER_REGISTRY", "").rstrip("/")
         reason = ""
         if registry == components.BUILTIN_REGISTRY and "registry" in controller:
-            reason = self._why_not_running(controller["registry"])
+            reason = self._why_not_running(controller["registry"], snapshot.nodes)
         is_stopped = bool(reason)
         if registry and sends_request and not is_stopped and not self._responds(registry):
             reason = f"{registry} doesn't respond to {self._engine.api.info()['Name']}"
-        since = self._outage.since if self._outage else time.monotonic()
+        since = self._outage.since if self._outage else snapshot.now
         self._outage = _Outage(reason, is_stopped, since) if reason else None
 
-    def _why_not_running(self, service: Service) -> str:
+    def _why_not_running(self, service: Service, nodes: Sequence[Node]) -> str:
         tasks = Services(self._engine).tasks(service)
         if any(map(is_running, tasks)):
             return ""
-        nodes: list[Node] = self._engine.api.nodes()
         homes = matching_nodes(service["Spec"]["TaskTemplate"], nodes)
         if len(homes) == 1 and (state := node_state(homes[0])) != "ready":
             return f"its node {hostname(homes[0])} is {'drained' if state == 'drain' else state}"

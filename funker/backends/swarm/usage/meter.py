@@ -7,14 +7,16 @@ far more than a measurement, so the list is kept for as long as it matches what 
 from __future__ import annotations
 
 import math
-import threading
 import time
 from collections import defaultdict
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator
+from functools import partial
 
-from funker.backends.models import DeployedFunction, Measurement, ReplicaReading
+from funker.backends.controllers import Action
+from funker.backends.models import Measurement, ReplicaReading
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.services.store import SwarmStore
+from funker.backends.swarm.snapshot import SwarmSnapshot
 from funker.backends.swarm.storage.error_log import ErrorLog
 from funker.backends.swarm.usage.sleep_memory import SleepMemory
 from funker.backends.swarm.usage.targets import Target, find_targets
@@ -41,36 +43,23 @@ NO_CGROUP = "its anchor doesn't find the container in /sys/fs/cgroup"
 
 
 class Meter:
-    """`run` needs a thread of its own, because the anchor of a lost node blocks it for seconds."""
-
     def __init__(self, engine: Engine, read_keys: Callable[[], RouterKeys | None]) -> None:
-        #: What to measure, by service ID. Other threads may replace it.
-        self.services: Mapping[str, DeployedFunction] = {}
         self.latest = Measurement()
         self._engine = engine
         self._read_keys = read_keys
         self._sleep_memory = SleepMemory(SwarmStore(engine))
         self._errors = ErrorLog(engine)
-        self._closing = threading.Event()
         self._targets: list[Target] = []
         #: What the services were like when their tasks were listed.
         self._listed: dict[str, tuple[float, ...]] = {}
         self._relist_at = -math.inf
 
-    def run(self) -> None:
-        while not self._closing.is_set():
-            next_at = time.monotonic() + INTERVAL_S
-            with self._errors.attempt("measure the replicas"):
-                self.measure()
-            self._closing.wait(next_at - time.monotonic())
+    def reconcile(self, snapshot: SwarmSnapshot) -> Iterator[Action]:
+        yield Action("measure the replicas", partial(self._measure, snapshot), INTERVAL_S)
 
-    def close(self) -> None:
-        self._closing.set()
-
-    def measure(self) -> None:
-        """Update `latest`."""
-        services = self.services
-        self._list_targets(services)
+    def _measure(self, snapshot: SwarmSnapshot) -> None:
+        """Update `latest`. The anchor of a lost node blocks this for seconds."""
+        self._list_targets(snapshot)
         samples, problems = self._ask_anchors()
         replicas = defaultdict(list)
         for target in self._targets:
@@ -83,23 +72,21 @@ class Meter:
             if problem or since is None:
                 self._relist_at = -math.inf
         with self._errors.attempt("store the memory of sleeping services"):
-            self._sleep_memory.update(services, replicas)
+            self._sleep_memory.update(snapshot.deployed, replicas)
         self.latest = Measurement(time.monotonic(), dict(replicas), self._sleep_memory.saved)
 
-    def _list_targets(self, services: Mapping[str, DeployedFunction]) -> None:
-        awake = {id: each for id, each in services.items() if each.wanted}
+    def _list_targets(self, snapshot: SwarmSnapshot) -> None:
+        awake = {id: each for id, each in snapshot.deployed.items() if each.wanted}
         states = {id: (each.updated, each.wanted, each.running) for id, each in awake.items()}
         if states == self._listed and time.monotonic() < self._relist_at:
             return
-        self._targets = self._find_targets(awake) if awake else []
+        # A restart is `ready` during its delay.
+        filters = {"desired-state": ["running", "ready"]}
+        tasks = self._engine.api.tasks(filters=filters) if awake else []
+        names = {id: service.name for id, service in awake.items()}
+        self._targets = find_targets(names, tasks, snapshot.nodes)
         self._listed = {**states}
         self._relist_at = time.monotonic() + RELIST_INTERVAL_S
-
-    def _find_targets(self, services: Mapping[str, DeployedFunction]) -> list[Target]:
-        names = {id: service.name for id, service in services.items()}
-        # A restart is `ready` during its delay.
-        tasks = self._engine.api.tasks(filters={"desired-state": ["running", "ready"]})
-        return find_targets(names, tasks, self._engine.api.nodes())
 
     def _ask_anchors(self) -> tuple[dict[str, dict[str, Sample]], dict[str, str]]:
         """Return by endpoint the samples of the anchors, and why the others have none."""

@@ -49,6 +49,9 @@ _SETTLE_TIMEOUT_S = 45.0
 #: The value in `Keeper.unheld` while there is no reason to think that a holder won't start.
 UNCHECKED = Condition("note", "unchecked", "nothing protects its volumes from a prune yet")
 
+#: The records, and all services as of a later time.
+type _Listing = tuple[Homes, Sequence[Service]]
+
 
 def needs_keeper(spec: ServiceSpec) -> bool:
     """Whether a service has a volume to hold or to give a home, or a constraint for one."""
@@ -86,14 +89,15 @@ class Keeper:
         while not self.update() and time.monotonic() < deadline:
             time.sleep(POLL_INTERVAL_S)
 
-    def update(self, *, repair: bool = False) -> bool:
+    def update(self, listing: _Listing | None = None, *, repair: bool = False) -> bool:
         """Make one pass, and return whether no holder is starting.
 
+        Without a `listing`, it reads the swarm itself.
         Only the reconciler may `repair` stranded tasks, because a repair can outlast a command.
         """
         # If a service has just been removed, the next pass does without it.
         with self._engine.errors(), contextlib.suppress(Removed, docker.errors.NotFound):
-            anchor = self._observe()
+            anchor = self._observe(listing)
             self._record_volumes_in_use()
             store.write_labels(self._engine, self._homes, {})
             for user in self._users:
@@ -158,11 +162,10 @@ class Keeper:
             return True
         return False
 
-    def _observe(self) -> Service | None:
+    def _observe(self, listing: _Listing | None = None) -> Service | None:
         """Read the swarm, and return the controller's anchor."""
         api = self._engine.api
-        self._homes = store.load(self._engine)
-        services: list[Service] = api.services()
+        self._homes, services = listing or (store.load(self._engine), api.services())
         self._holders = [each for each in services if HOLDER_LABEL in labels_of(each)]
         self._users = [
             each

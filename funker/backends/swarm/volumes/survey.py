@@ -6,7 +6,7 @@ import functools
 import json
 import secrets
 import time
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Any, Literal
 
 from funker.backends.swarm.engine.client import Engine
@@ -15,11 +15,16 @@ from funker.backends.swarm.services import components
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import STACK, STACK_LABEL
 from funker.backends.swarm.services.placement import eligible_nodes
-from funker.backends.swarm.services.service_reader import container_of, unix_time
+from funker.backends.swarm.services.service_reader import container_of, labels_of, unix_time
 from funker.backends.swarm.services.service_spec import NO_HEALTH_CHECK
 from funker.backends.swarm.services.tasks import is_running
-from funker.backends.swarm.storage import node_jobs
-from funker.backends.swarm.temporary_service import NodeOutput, container_like, output_of_nodes
+from funker.backends.swarm.temporary_service import (
+    NODE_JOB_LABEL,
+    NODE_JOB_NAME,
+    NodeOutput,
+    container_like,
+    output_of_nodes,
+)
 from funker.backends.swarm.volumes import holder
 from funker.backends.swarm.volumes.driver import Driver
 
@@ -176,15 +181,14 @@ def run_job(
     """Run a container once on each available one of these nodes. Return its output by node ID."""
     if not (nodes := eligible_nodes({}, nodes)):
         return {}
-    name = f"{node_jobs.NAME}-{_JOB_KIND}-{secrets.token_hex(4)}"
-    labels = {STACK_LABEL: STACK, node_jobs.LABEL: _JOB_KIND}
+    name = f"{NODE_JOB_NAME}-{_JOB_KIND}-{secrets.token_hex(4)}"
+    labels = {STACK_LABEL: STACK, NODE_JOB_LABEL: _JOB_KIND}
     return output_of_nodes(engine, name, container, nodes, labels=labels, timeout_s=_TIMEOUT_S)
 
 
-def remove_abandoned(engine: Engine) -> None:
-    """Remove the services that a killed command has left."""
-    with engine.errors():
-        services = engine.api.services(filters={"label": f"{node_jobs.LABEL}={_JOB_KIND}"})
+def remove_abandoned(engine: Engine, services: Iterable[Service]) -> None:
+    """Remove those of the services that a killed command has left."""
     for service in services:
-        if time.time() > unix_time(service["CreatedAt"]) + 3 * _TIMEOUT_S:
+        is_old = time.time() > unix_time(service["CreatedAt"]) + 3 * _TIMEOUT_S
+        if is_old and labels_of(service).get(NODE_JOB_LABEL) == _JOB_KIND:
             Services(engine).remove(service, wait=False)

@@ -11,6 +11,7 @@ from funker.backends.swarm.services.placement import eligible_nodes
 from funker.backends.swarm.services.service_reader import constraints_of
 from funker.backends.swarm.services.service_settings import read_constraints
 from funker.backends.swarm.services.service_spec import specs_equal
+from funker.backends.swarm.snapshot import read_snapshot
 from funker.backends.swarm.stack_versions import template_of
 from funker.backends.swarm.storage.monitor import StorageMonitor
 from funker.backends.swarm.storage.puller import ImagePuller
@@ -54,6 +55,10 @@ def swarm():
         for node in swarm.nodes:
             node_images.add(swarm.engine, node["ID"], IMAGE)
         yield swarm
+
+
+def snapshot_of(swarm):
+    return read_snapshot(swarm.engine)._replace(functions={"add": service_of(swarm)})
 
 
 def service_of(swarm):
@@ -122,8 +127,7 @@ def test_the_reconciler_s_failed_pull_only_counts_if_it_needs_no_login(swarm, re
     node_images.add(swarm.engine, "node-1", image)
     swarm.task_overrides = {"node-2": NO_IMAGE}
     puller = ImagePuller(swarm.engine, lambda _: False)
-    puller.observe({"add": service_of(swarm)})
-    puller.pull_missing(0)
+    puller.pull_missing(snapshot_of(swarm))
     spec = service_of(swarm)["Spec"]
     assert sum(node_exclusion.is_excluded(spec, node) for node in swarm.nodes) == count
 
@@ -194,14 +198,16 @@ def monitor(swarm):
             },
         }
     )
-    return StorageMonitor(swarm.engine)
+    monitor = StorageMonitor(swarm.engine)
+    monitor.reconcile(snapshot_of(swarm)._replace(functions={}))
+    return monitor
 
 
 def test_an_image_that_was_pruned_while_unused_is_dropped_when_it_is_used_again(swarm, monitor):
     monitor.check_elsewhere()
     assert "node-2" in with_image(swarm)
     swarm.output = '{"missing": [0]}'
-    monitor.observe({"add": service_of(swarm)})
+    monitor.reconcile(snapshot_of(swarm))
     monitor.check_elsewhere()
     assert "node-2" not in with_image(swarm)
 
@@ -218,7 +224,7 @@ def test_an_image_that_was_pruned_while_unused_is_dropped_when_it_is_used_again(
 def test_the_inventory_of_a_returned_node_must_be_verified(
     swarm, monitor, was_drained, output, is_trusted
 ):
-    monitor.observe({"add": service_of(swarm)})
+    monitor.reconcile(snapshot_of(swarm))
     being_deployed = "registry.example/new@sha256:" + "b" * 64
     node_images.add(swarm.engine, "node-2", being_deployed)
     swarm.output = '{"missing": []}'
@@ -227,7 +233,7 @@ def test_the_inventory_of_a_returned_node_must_be_verified(
     if was_drained:
         for availability in ("drain", "active"):
             swarm.nodes[1]["Spec"]["Availability"] = availability
-            monitor.check_returned_nodes()
+            monitor.check_returned_nodes(swarm.engine.api.nodes())
     else:
         monitor.check_elsewhere()
     assert ("node-2" in with_image(swarm)) == is_trusted

@@ -5,10 +5,11 @@ The reconciler does this continuously, which covers `docker stack deploy` and no
 
 from __future__ import annotations
 
-import threading
 import time
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from functools import partial
 
+from funker.backends.controllers import Action
 from funker.backends.errors import ControllerFailed
 from funker.backends.swarm import stranded_tasks
 from funker.backends.swarm.control_plane import component_homes
@@ -23,10 +24,10 @@ from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Node, Service
 from funker.backends.swarm.services import components, node_labels
 from funker.backends.swarm.services.function_services import Services
-from funker.backends.swarm.services.network import STACK_LABEL
 from funker.backends.swarm.services.placement import hostname, node_state
 from funker.backends.swarm.services.saved_counts import resumed_spec
 from funker.backends.swarm.services.service_reader import desired_replicas, is_updating
+from funker.backends.swarm.snapshot import SwarmSnapshot
 from funker.backends.swarm.storage.error_log import ErrorLog
 from funker.backends.swarm.volumes.record import COMPONENT_LABELS
 from funker.protocol.conditions import Condition
@@ -108,12 +109,9 @@ def _tasks_hint(service: Service) -> str:
 
 
 class AddressKeeper:
-    """Runs in its own thread. Other threads may call `conditions` and `close`."""
-
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
         self._errors = ErrorLog(engine)
-        self._closing = threading.Event()
         #: Each current problem, and the monotonic time at which it began.
         self._problems: dict[Condition, float] = {}
         self._next_return_at = 0.0
@@ -121,17 +119,11 @@ class AddressKeeper:
         #: The tasks that have responded, by service ID. More probes would fill the access log.
         self._responded: dict[str, set[str]] = {}
 
-    def conditions(self) -> list[Condition]:
-        now = time.monotonic()
-        return [report.aged_by(now - since) for report, since in self._problems.items()]
-
-    def close(self) -> None:
-        self._closing.set()
-
-    def run(self) -> None:
-        while not self._closing.wait(CHECK_INTERVAL_S):
-            with self._errors.attempt("keep the public addresses"):
-                self._check()
+    def reconcile(self, snapshot: SwarmSnapshot) -> Iterator[Action | Condition]:
+        check = partial(self._check, snapshot)
+        yield Action("keep the public addresses", check, CHECK_INTERVAL_S, CHECK_INTERVAL_S)
+        for condition, since in self._problems.items():
+            yield condition.aged_by(time.monotonic() - since)
 
     def _serving_nodes(self, service: Service) -> Collection[str]:
         responded = self._responded.get(service["ID"], ())
@@ -143,14 +135,8 @@ class AddressKeeper:
         self._responded[service["ID"]] = {*task_ids.values()}
         return task_ids.keys()
 
-    def _check(self) -> None:
-        engine = self._engine
-        services = engine.api.services(filters={"label": STACK_LABEL})
-        controller = {
-            component: service
-            for service in services
-            if (component := components.component_of(service))
-        }
+    def _check(self, snapshot: SwarmSnapshot) -> None:
+        engine, controller = self._engine, snapshot.controller
         published = {
             component: service
             for component, service in controller.items()

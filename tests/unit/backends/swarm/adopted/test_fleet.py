@@ -77,10 +77,8 @@ def test_no_count_is_written_after_a_change_that_was_not_observed(service, fleet
 
 
 def test_a_service_does_not_wake_before_its_volumes_are_checked(service, fleet):
-    assert not fleet.has_volumes
     service["Spec"] = spec(replicas=0, Mounts=[VOLUME])
     assert fleet.observe().services[0].adopted.unheld == UNCHECKED.message
-    assert fleet.has_volumes
     with pytest.raises(BackendError, match="haven't been checked"):
         fleet.scale("web", 1)
     assert desired_replicas(service["Spec"]) == 0

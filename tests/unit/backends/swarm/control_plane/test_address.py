@@ -16,6 +16,7 @@ from funker.backends.swarm.control_plane.address import (
 from funker.backends.swarm.control_plane.up import https_nodes
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.placement import matching_nodes
+from funker.backends.swarm.snapshot import read_snapshot
 from funker.migrations.swarm import saved_counts as migration
 from tests.unit.backends.swarm.fake_swarm import FakeSwarm
 
@@ -197,8 +198,10 @@ def test_an_address_is_down_from_the_loss_of_its_node_until_it_responds(
     def ages(*, node, responds):
         swarm.nodes[0]["Status"]["State"] = node
         monkeypatch.setattr(keeper.serving, "responds", lambda *_: responds)
-        addresses._check()
-        return [report.age_s for report in addresses.conditions()]
+        snapshot = read_snapshot(swarm.engine)
+        next(addresses.reconcile(snapshot)).run()
+        _, *conditions = addresses.reconcile(snapshot)
+        return [condition.age_s for condition in conditions]
 
     Services(swarm.engine).create(service(component)["Spec"])
     swarm.nodes[0]["Spec"]["Labels"] = dict([homes.label_of(service(component))])

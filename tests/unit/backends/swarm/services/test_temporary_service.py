@@ -136,7 +136,7 @@ def test_the_service_matches_its_golden_file_and_is_removed(name: str, swarm: Fa
     CASES[name](swarm)
     assert swarm.changes[0] == RECORD[name]
     if name == "funker-prune":
-        assert pruning_job.remove_if_finished(swarm.engine)
+        assert pruning_job.remove_if_finished(swarm.engine, swarm.engine.api.services())
     assert swarm.changes[1:] == [f"removed {name}"]
     assert not swarm.configs
 
@@ -157,7 +157,7 @@ def test_what_a_killed_deploy_has_left_is_removed(
 ) -> None:
     swarm.add(RECORD[name])
     if remover == "reconciler":
-        preflight.remove_abandoned_preflights(swarm.engine)
+        preflight.remove_abandoned_preflights(swarm.engine, swarm.engine.api.services())
     else:
         preflight.remove_preflights(swarm.engine, "add")
     assert swarm.changes == [f"removed {name}"]
@@ -170,14 +170,14 @@ def test_a_user_s_service_with_the_same_name_stays(
 ) -> None:
     swarm.add(function() | {"Name": name, "Labels": labels})
     CASES[name](swarm)
-    assert pruning_job.remove_if_finished(swarm.engine)
+    assert pruning_job.remove_if_finished(swarm.engine, swarm.engine.api.services())
     created, removed = swarm.changes
     assert (created["Name"], removed) == (f"{name}-2", f"removed {name}-2")
 
 
 def test_the_versions_of_a_function_named_like_the_pruning_job_stay(swarm: FakeSwarm) -> None:
     swarm.engine.api.create_config("funker-prune-version-1", b"{}", {VERSION_LABEL: "funker-prune"})
-    assert pruning_job.remove_if_finished(swarm.engine)
+    assert pruning_job.remove_if_finished(swarm.engine, swarm.engine.api.services())
     assert swarm.configs
 
 
@@ -187,7 +187,7 @@ def test_only_one_job_removes_images(swarm: FakeSwarm) -> None:
     swarm.task_overrides = {"node-2": ("running", "")}
     for service in swarm.services.values():
         service["CreatedAt"] = datetime.now(UTC).isoformat()
-    assert not pruning_job.remove_if_finished(swarm.engine)
+    assert not pruning_job.remove_if_finished(swarm.engine, swarm.engine.api.services())
 
 
 def test_a_port_in_use_is_an_error_that_names_the_node(swarm: FakeSwarm) -> None:
