@@ -2,9 +2,10 @@
 
 idle        the CPU time of all processes of a local controller with its gateway: without functions,
             and at the same time of another one with 1,000 functions that have scaled to zero
+inspect     the controller's CPU time for `funker inspect` of one function among 200, and among 20
 commands    the CPU time of `funker call`, `ls` and `--help`, alternating with `import typer`
 
-`--only idle` and `--only commands` measure one of them.
+`--only NAME` measures one of them.
 """
 
 from __future__ import annotations
@@ -23,6 +24,9 @@ from benchmarks.rig.processes import cpu_seconds
 MAX_IDLE_RATIO = 0.18
 #: Target: its CPU time with the sleeping functions, as a ratio to that without.
 MAX_SLEEPING_RATIO = 2
+#: Target: its CPU time for an `inspect` among many functions, as a ratio to that among few.
+MAX_INSPECT_RATIO = 1.5
+FEW_FUNCTIONS, MANY_FUNCTIONS = 20, 200
 #: Targets: a command's CPU time as a multiple of that of `import typer`.
 MAX_COMMAND_RATIOS = {
     "funker call": 2.9,
@@ -48,6 +52,8 @@ def measure(report: Report, *, only: str, functions: int) -> None:
     print(machine, flush=True)
     if only in ("all", "idle"):
         idle(report, functions)
+    if only in ("all", "inspect"):
+        inspect(report)
     if only in ("all", "commands"):
         commands(report)
     if report.publish:
@@ -90,6 +96,32 @@ def _idle_ms(agents: tuple[int, ...]) -> list[float]:
     before = {agent: cpu_seconds(agent) for agent in agents}
     time.sleep(WINDOW_S)
     return [(cpu_seconds(agent) - before[agent]) * 1000 / WINDOW_S for agent in agents]
+
+
+def inspect(report: Report) -> None:
+    with LocalRig() as few, LocalRig() as many:
+        few.sleeping_functions(FEW_FUNCTIONS)
+        many.sleeping_functions(MANY_FUNCTIONS)
+        time.sleep(SETTLE_S)
+        turns = [[_inspect_ms(rig) for rig in (few, many)] for _ in range(COMMAND_TURNS + 1)]
+    # The first turn fills caches.
+    among_few, among_many = (percentile(samples, 50) for samples in zip(*turns[1:], strict=True))
+    report.add(
+        f"Controller's CPU time for `funker inspect` among {MANY_FUNCTIONS} functions",
+        among_many,
+        "ms",
+        floor=among_few,
+        floor_is=f"{FEW_FUNCTIONS} functions",
+        target=at_most_times(MAX_INSPECT_RATIO, among_few),
+    )
+
+
+def _inspect_ms(rig: LocalRig) -> float:
+    """Return the controller's CPU time during one `inspect`, which includes its idle work."""
+    agent = rig.agent_pid
+    before = cpu_seconds(agent)
+    _cpu_ms([FUNKER, "inspect", "sleeping-1"], rig, "sleeping-1")
+    return (cpu_seconds(agent) - before) * 1000
 
 
 def commands(report: Report) -> None:
@@ -144,4 +176,10 @@ def _row(figure: Figure) -> str:
 
 
 if __name__ == "__main__":
-    main("overhead", measure, publishes=True, only=("all", "idle", "commands"), functions=1000)
+    main(
+        "overhead",
+        measure,
+        publishes=True,
+        only=("all", "idle", "inspect", "commands"),
+        functions=1000,
+    )

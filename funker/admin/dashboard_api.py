@@ -5,6 +5,7 @@ The result types list only the fields that Python code reads. The dashboard read
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any, NotRequired, TypedDict
 
 from funker.client.builtin_request import BuiltinRequest
@@ -112,9 +113,12 @@ class TicketCallCounts(TypedDict):
     outcomes: dict[str, int]
 
 
-def functions(*, bypass_cache: bool = True) -> BuiltinRequest[FunctionSummaries]:
-    """The cache is the one that dashboards share."""
-    return BuiltinRequest(DASHBOARD_FUNCTION, "functions", new=bypass_cache)
+def functions(
+    *, bypass_cache: bool = True, names: Sequence[str] = ()
+) -> BuiltinRequest[FunctionSummaries]:
+    """The cache is the one that dashboards share. Without `names`, it lists all functions."""
+    only = {"names": [*names]} if names else {}
+    return BuiltinRequest(DASHBOARD_FUNCTION, "functions", new=bypass_cache, **only)
 
 
 def failed_jobs() -> BuiltinRequest[FailedJobCounts]:

@@ -688,6 +688,7 @@ class Query(Message, kind="QUERY"):
 
     number: Count
     what: str
+    #: With `status`, unless it is a long poll: the only functions to report, separated by commas.
     function: str = ""
     id: str = ""
     limit: Count = 0

@@ -15,7 +15,7 @@ import selectors
 import socket
 import threading
 import time
-from collections.abc import Callable, Container
+from collections.abc import Callable, Container, Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -29,6 +29,7 @@ from funker.backends.local.restart_policy import Failure, Pool, Start, Stop
 from funker.backends.local.state import Record, StateDirectory, StateUnusable
 from funker.protocol.errors import FunkerError
 from funker.spec import FunctionSpec
+from funker.spec.environments import temporary_owner
 from funker.spec.policies.scale_policy import STARTS_PER_CORE
 from funker.spec.replica_env import IMAGE_VARIABLE, environment
 
@@ -88,6 +89,8 @@ class Supervisor:
         self._node = socket.gethostname()
         self._url = ""
         self._functions: dict[str, Function] = {}
+        #: Those that weren't asleep at the last reload. Nothing else wakes a function.
+        self._in_use: dict[str, Function] = {}
         self._preflights: dict[str, Preflight] = {}
         self._processes: dict[str, ReplicaProcess] = {}
         #: The function or preflight of each process, by replica ID.
@@ -103,6 +106,8 @@ class Supervisor:
         #: Hashes of the snapshots in use.
         self._used_snapshots: set[str] = set()
         self._next_pruning = 0.0
+        #: Whether `funker dev` or `funker run` may own a function.
+        self.has_temporary = True
         self._shutting_down = False
         self._max_concurrent_starts = STARTS_PER_CORE * (os.cpu_count() or 1)
         self._log_writer = LogWriter(state.logs)
@@ -141,7 +146,7 @@ class Supervisor:
     def scan(self, *, force: bool = False) -> None:
         """Reload the functions' files if any has changed. Raises `StateUnusable`.
 
-        Requests from commands pass `force`, which reloads unconditionally and also wakes the
+        Requests from commands pass `force`, which reloads unconditionally. A reload wakes the
         reconciler.
         """
         if time.monotonic() < self._next_scan and not force:
@@ -155,12 +160,12 @@ class Supervisor:
             mtime_ns = self._state.functions.stat().st_mtime_ns
         if mtime_ns == self._scanned_mtime_ns and not force:
             return
-        if force:
-            self._edition += 1
+        self._edition += 1
         self._scanned_mtime_ns = mtime_ns
         stored = {} if self._shutting_down else self._state.stored()
         # Replicas keep running if this release can't read their function's file.
         records = {name: entry for name, entry in stored.items() if isinstance(entry, Record)}
+        self.has_temporary = any(temporary_owner(each.spec.labels) for each in records.values())
         for name, record in records.items():
             ensure_function_key(self._state, name)
             function = self._functions.setdefault(name, Function(name))
@@ -179,6 +184,11 @@ class Supervisor:
         for name, function in self._functions.items():
             if name not in stored:
                 function.pool.set_target("", 0)
+        self._in_use = {
+            name: function
+            for name, function in self._functions.items()
+            if function.pool.replicas or function.pool.desired or function.is_gone
+        }
         used = {record.snapshot for function in self._all() for record in function.records.values()}
         if used != self._used_snapshots or time.monotonic() >= self._next_pruning:
             self._used_snapshots = used
@@ -191,7 +201,7 @@ class Supervisor:
 
         Starting the replacements reinstalls the packages.
         """
-        for function in self._functions.values():
+        for function in self._in_use.values():
             if not function.pool.replicas:
                 function.dependencies = ()
             # `os.path.exists` also returns False for an unreadable directory.
@@ -240,13 +250,14 @@ class Supervisor:
                         self._start(function, step)
                     case Stop():
                         self._stop(function, step)
+                        self._generation += 1
         self._preflights = {
             id: preflight for id, preflight in self._preflights.items() if not preflight.is_gone
         }
         if not self._shutting_down:
-            gone = [name for name, function in self._functions.items() if function.is_gone]
+            gone = [name for name, function in self._in_use.items() if function.is_gone]
             for name in gone:
-                del self._functions[name]
+                del self._functions[name], self._in_use[name]
                 self._log_writer.remove_log(name)
                 self._generation += 1
             if gone:
@@ -258,7 +269,8 @@ class Supervisor:
 
     def _awake(self) -> list[Function]:
         """Return the functions and preflights that have replicas, or should have some."""
-        return [each for each in self._all() if each.pool.replicas or each.pool.desired]
+        in_use = (*self._in_use.values(), *self._preflights.values())
+        return [each for each in in_use if each.pool.replicas or each.pool.desired]
 
     def _starting(self) -> list[float]:
         """Return, for each starting replica, when it stops counting against the start limit."""
@@ -302,6 +314,7 @@ class Supervisor:
             )
         except (OSError, FunkerError) as error:
             function.pool.start_failed(start.slot, f"can't be started: {error}", time.monotonic())
+            self._generation += 1
             return
         self._processes[id] = process
         self._function_of[id] = function
@@ -411,17 +424,18 @@ class Supervisor:
     def change_counters(self) -> dict[str, int]:
         health = {
             name: (function.pool.desired, function.pool.failure)
-            for name, function in self._functions.items()
+            for name, function in self._in_use.items()
         }
         if health != self._health:
             self._health = health
             self._edition += 1
         return {"generation": self._generation, "edition": self._edition}
 
-    def status(self) -> dict[str, Any]:
-        return {
-            name: self._pool_status(function.pool) for name, function in self._functions.items()
-        }
+    def status(self, names: Iterable[str] | None = None) -> dict[str, Any]:
+        """Return the status of these functions, or of all."""
+        functions = self._functions
+        names = functions if names is None else filter(functions.__contains__, names)
+        return {name: self._pool_status(functions[name].pool) for name in names}
 
     def preflight_status(self) -> dict[str, Any]:
         preflights = self._preflights.items()

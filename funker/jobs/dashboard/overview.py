@@ -151,6 +151,7 @@ class Overview:
         self._awaiting_jobs: Mapping[str, int] = {}
         self._last_calls: Mapping[str, float] = {}
         self._jobs_counted_at = 0.0
+        self._versions: dict[str, CurrentVersion] = {}
 
     async def read(self, *, bypass_cache: bool = False) -> Snapshot:
         """Return the snapshot, which may be `SNAPSHOT_TTL_S` old unless `bypass_cache` is set.
@@ -162,22 +163,39 @@ class Overview:
                 self._snapshot = await self._build_snapshot(compare_all=bypass_cache)
             return self._snapshot
 
-    async def _build_snapshot(self, *, compare_all: bool) -> Snapshot:
+    async def read_only(self, names: Collection[str]) -> Snapshot:
+        """Return a new snapshot of these functions, and of those that may cause their conditions.
+
+        Raises like `read`.
+        """
+        async with self._refresh_lock:
+            covered: set[str] = set()
+            while (needed := self._with_callees({*names, *covered})) != covered:
+                covered = needed  # the snapshot refreshes the latencies, which may show more
+                snapshot = await self._build_snapshot(covered, compare_all=True)
+            return snapshot
+
+    def _with_callees(self, names: set[str]) -> set[str]:
+        latencies = self._baselines.latencies
+        callees = {callee for name in names for callee in latencies.get(name, UNKNOWN).spent}
+        return names if callees <= names else self._with_callees(names | callees)
+
+    async def _build_snapshot(self, only: Collection[str] = (), *, compare_all: bool) -> Snapshot:
         """Build a snapshot. `compare_all` lifts the time budget, so no slow function is missed."""
         now = time.time()
-        status = RouterStatus.from_json(await self._router.query("status"))
+        status = RouterStatus.from_json(await self._router.query("status", function=",".join(only)))
         functions = {
             name: function
             for name, function in status.functions.items()
             if function.wanted is not None
         }
-        current_versions = {
+        self._versions = (self._versions if only else {}) | {
             name: CurrentVersion(function.version or 0, function.created or 0.0)
             for name, function in functions.items()
         }
         if self._is_store_healthy():  # otherwise, stale metrics are better than none
             with contextlib.suppress(QueueFull, BadStore):
-                await self._read_store(now, current_versions, compare_all=compare_all)
+                await self._read_store(now, self._versions, compare_all=compare_all)
         latencies = self._baselines.latencies
         functions = {
             name: _with_stored_metrics(function, latencies.get(name, UNKNOWN))
@@ -207,7 +225,7 @@ class Overview:
             functions,
             conditions,
             dict(latencies),
-            self._sparklines(now),
+            self._sparklines(functions, now),
             affected,
             environments,
         )
@@ -228,12 +246,12 @@ class Overview:
             )
             self._jobs_counted_at = now
 
-    def _sparklines(self, now: float) -> dict[str, list[float | None]]:
+    def _sparklines(self, names: Collection[str], now: float) -> dict[str, list[float | None]]:
         first_minute = int(now // MINUTE_S) - SPARKLINE_MINUTES
         sparklines = {}
-        for name, rollups in self._baselines.rollups.items():
+        for name in self._baselines.rollups.keys() & names:
             buckets: list[list[Rollup]] = [[] for _ in range(SPARKLINE_MINUTES)]
-            for rollup in rollups:
+            for rollup in self._baselines.rollups[name]:
                 if 0 <= (index := rollup.at // MINUTE_S - first_minute) < SPARKLINE_MINUTES:
                     buckets[index].append(rollup)
             sparklines[name] = [quantile_ms(CallTotals.of(bucket).took, 0.5) for bucket in buckets]

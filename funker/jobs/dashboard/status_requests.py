@@ -59,10 +59,16 @@ class Functions(DashboardRequest):
     do = "functions"
     #: Bypass the cached snapshot, which can be 2 seconds old. Dashboards don't need this.
     new: bool = False
+    #: Diagnose only these functions, which also bypasses the cache.
+    names: list[str] = Field(default=[], max_length=1000)
 
     async def handle(self, context: DashboardContext, viewer: Viewer) -> object:
-        snapshot = await context.overview.read(bypass_cache=self.new)
         can_see = viewer.can_see
+        if self.names:
+            snapshot = await context.overview.read_only(self.names)
+            names = filter(can_see, sorted(snapshot.functions.keys() & self.names))
+            return {"functions": [snapshot.describe(name, can_see) for name in names]}
+        snapshot = await context.overview.read(bypass_cache=self.new)
         key = (snapshot.at, viewer._replace(name=""))
         if key not in context.function_lists:
             summaries = [

@@ -9,8 +9,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from hashlib import blake2b
+from itertools import chain, filterfalse
 
 from funker.protocol.call_record import CallRecord
+from funker.protocol.key_permissions import is_reserved
 from funker.protocol.messages import (
     PROTOCOL,
     Accept,
@@ -262,18 +264,28 @@ class Router:
     # Queries
 
     def status(
-        self, now: float, *, include_replicas: bool = True, changed: Iterable[str] | None = None
+        self,
+        now: float,
+        *,
+        include_replicas: bool = True,
+        changed: Iterable[str] | None = None,
+        only: Iterable[str] | None = None,
     ) -> dict[str, FunctionStatus]:
         """Return the status of all functions that have replicas, calls or a desired count.
 
-        With `changed`, omit the sleeping functions that it doesn't name. Replicas with databases
-        are listed even without `include_replicas`, because the reconciler must not stop them.
+        With `changed`, omit the sleeping functions that it doesn't name. With `only`, omit all
+        others. The reconciler asks without `include_replicas`, and then gets no built-in functions,
+        and only the replicas with databases, which it must not stop.
         """
         pools = self._replicas.pools
         desired = self._replicas.desired_replicas
-        names = [*desired, *pools] if changed is None else [*changed, *self._replicas.active]
+        names: Iterable[str] = chain(desired, pools)
+        if changed is not None:
+            names = chain(changed, self._replicas.active)
+        if not include_replicas:
+            names = filterfalse(is_reserved, names)
         functions = {}
-        for name in dict.fromkeys(names):
+        for name in dict.fromkeys(names if only is None else only):
             if (pool := pools.get(name)) is not None:
                 status = functions[name] = pool.status(now)
                 status.replicas = [

@@ -43,6 +43,8 @@ def test_the_cause_of_a_slow_function_is_found_in_two_clicks(
     # The command line shows the same.
     listed = {item["name"]: item for item in shop.machine.funker.ok("ls", "--json").json}
     assert [item["says"] for item in listed["price"]["troubles"]] == ["Slow since version 3"]
+    (checkout,) = shop.machine.funker.ok("inspect", "checkout").json
+    assert [item["says"] for item in checkout["troubles"]] == ["Slow because of price"]
 
 
 def test_a_call_s_page_shows_its_nested_calls_input_and_error(

@@ -9,6 +9,8 @@ from collections.abc import Callable
 
 import pytest
 
+from funker.admin import dashboard_api
+from funker.backends.local import agent_api
 from funker.protocol.errors import FunctionError
 from tests.integration.local.conftest import Machine
 from tests.ports import free_port
@@ -82,3 +84,15 @@ def test_the_router_knows_whether_there_is_a_gateway(machine: Machine) -> None:
     assert gateway_age_s() is None
     machine.backend.up({"FUNKER_HTTP": f"127.0.0.1:{free_port()}"})
     until(lambda: gateway_age_s() is not None, "the gateway's first query")
+
+
+def test_the_controller_reports_only_the_functions_that_are_asked_for(running_machine: Machine):
+    running_machine.deploy(FLAKY, "one")
+    running_machine.deploy(FLAKY, "other")
+    agent = agent_api.send_request(running_machine.state, "status", functions=["one", "none"])
+    assert [*agent["functions"]] == ["one"]
+    with running_machine.backend.controller() as controller:
+        assert [*controller.query("status", function="one,none")["functions"]] == ["one"]
+        request = dashboard_api.functions(names=["one", "none"])
+        summaries = request.result(controller.run(request.call(deadline=30)))
+    assert [summary["name"] for summary in summaries["functions"]] == ["one"]

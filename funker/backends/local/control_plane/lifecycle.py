@@ -111,10 +111,12 @@ def needs_restart(status: agent_api.Status, old: UpOptions, new: UpOptions) -> b
     return status.get("program") != program_version() or new.settings != old.settings
 
 
-def agent_status(state: StateDirectory) -> agent_api.Status | None:
+def agent_status(
+    state: StateDirectory, functions: list[str] | None = None
+) -> agent_api.Status | None:
     """Return the agent's status, or None if no agent runs. Raises `ControllerStalled`."""
     try:
-        return agent_api.send_request(state, "status")
+        return agent_api.send_request(state, "status", functions=functions)
     except NoController:
         return None
 

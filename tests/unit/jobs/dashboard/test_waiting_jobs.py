@@ -89,7 +89,7 @@ async def test_the_counts_are_unknown_while_the_store_hangs_or_fails(store, monk
 
 
 def test_the_overview_says_that_the_count_is_unknown_while_the_store_fails(store, monkeypatch):
-    async def query(_):
+    async def query(*_, **__):
         return {"functions": {"add": {"wanted": 1, "running": 1}}}
 
     def kinds():
