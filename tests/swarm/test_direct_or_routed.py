@@ -122,6 +122,7 @@ def test_a_stacks_function_takes_calls_either_from_the_router_or_directly(
     (details,) = funker.ok("inspect", keyless).json
     assert any("secrets: [funker-client-key]" in item["lines"] for item in details["advice"])
     assert funker.ok("call", keyless, "x=1", "y=2").stdout == "3\n"
-    assert status_of(keyless).endswith("  called directly")
+    # It is starting for a moment after each call, and its file lacks `stop_grace_period`.
+    until(lambda: "  called directly; Warning: stop" in status_of(keyless), "its status")
     assert "called directly" not in status_of(keyed)
     assert stack not in f"{funker.ok('up')}"
