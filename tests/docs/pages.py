@@ -150,7 +150,7 @@ class Section:
 
 
 def name_of(page: Path) -> str:
-    """Return a page's path in the manual. A guide and its reference have the same file name."""
+    """Return a page's path in the manual."""
     return str(page.relative_to(ROOT)).removeprefix("docs/")
 
 

@@ -14,6 +14,9 @@ from tests.docs.pages import DOCUMENTS, ROOT
 
 #: Requests that only the dashboard sends.
 DASHBOARD_ONLY_REQUESTS = {"me", "invite", "invite_to_app", "tools"}
+#: To add words beyond these limits, remove others: see "Documentation" in CONTRIBUTING.md.
+MAX_MANUAL_WORDS = 70_000
+MAX_README_WORDS = 800
 
 
 def linked_files(document: Path) -> set[Path]:
@@ -34,6 +37,19 @@ def test_the_index_lists_every_page() -> None:
 
 def test_the_page_for_contributors_lists_every_page_on_the_internals() -> None:
     assert set(ROOT.glob("internals/*.md")) <= linked_files(ROOT / "CONTRIBUTING.md")
+
+
+def words(*documents: Path) -> int:
+    """Count as `wc -w` does."""
+    return sum(len(document.read_text(encoding="utf-8").split()) for document in documents)
+
+
+def test_the_manual_stays_short() -> None:
+    assert words(*ROOT.glob("docs/**/*.md")) <= MAX_MANUAL_WORDS
+
+
+def test_the_readme_stays_short() -> None:
+    assert words(ROOT / "README.md") <= MAX_README_WORDS
 
 
 def test_the_readme_leads_to_the_tutorial_and_the_index() -> None:
