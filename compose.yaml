@@ -285,7 +285,7 @@ services:
           # The gateway holds up to 256 MiB of bodies.
           memory: 1G
 
-  # A node agent that keeps the networks and the volume `handouts` alive on each node. Without a
+  # A process that keeps the networks and the volume `handouts` alive on each node. Without a
   # permanent container, a node tears down the network after each call and recreates it for the next,
   # so a fresh replica starts in 0.90 s instead of 0.58 s. The volume is a tmpfs, and would be lost
   # with its last container. Anchors also serve the dispatch logs in the volume to routers on other
@@ -293,7 +293,7 @@ services:
   # memory of the node's containers for the reconciler.
   anchor:
     <<: *service
-    entrypoint: [python3, -m, funker.router.anchor]
+    entrypoint: [python3, -m, funker.anchor]
     environment:
       <<: *log
       FUNKER_HANDOUTS: /run/funker-handouts

@@ -18,7 +18,7 @@ from pathlib import Path
 from benchmarks.report import Report, main, percentile
 from benchmarks.rig.processes import cpu_seconds, free_port
 from funker import packaged
-from funker.backends.swarm.control_plane import compose
+from funker.backends.swarm.install import compose
 from funker.certificates.storage import Storage
 from funker.service.caddy_secret import make_caddy_key
 

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from funker.backends.local.control_plane import lifecycle
+from funker.backends.local.install import lifecycle
 from tests import engine_guard, warm_python
 from tests.command_line import Funker
 from tests.postgres import Postgres, programs, server

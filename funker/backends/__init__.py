@@ -5,14 +5,11 @@ base                 `Backend`, which combines them for the CLI
 models, errors       the values and exceptions of those interfaces
 swarm                runs replicas as Docker Swarm services
 local                runs replicas as processes on this machine
-steps                the steps of a change, which can run, undo and describe themselves
+policy               the order and the checks of deploys and restarts, for both backends
 controllers          runs the controllers of a reconciler's pass, and their actions
-deployment           the deploy procedure that both backends share
 operations           lets one command at a time change a function
-url_check            requests a web app's URL from its new version
 narrowing            makes the router refuse what a new version forbids, before that starts
 propagation          waits until the router applies a change
-restarts             rolling restarts after a secret or key changes
 backup_worker        the process that makes a scheduled backup
 dev_discovery        lets commands find the temporary controller of `funker dev`
 labelled_store       the store of items that each backend provides, and functions' versions

@@ -9,18 +9,18 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Literal, NamedTuple, Self
 
+from funker.adoption.record import AdoptionRecord
 from funker.protocol.conditions import WARNINGS, CauseKind, Condition, messages_of
 from funker.protocol.upstreams import HealthCheck, ReportedTraefik
 from funker.spec.access import Access, limited_http
-from funker.spec.adoption.record import AdoptionRecord
 from funker.spec.function import FunctionSettings
 from funker.spec.policies.http_settings import HttpSettings
 
 if TYPE_CHECKING:  # every command loads this module, and few need the parser of Traefik's labels
+    from funker.adoption.settings import Adoption
     from funker.backends.errors import UrlCheckFailed
     from funker.protocol.anchors.usage import Sample
     from funker.protocol.key_permissions import Key
-    from funker.spec.adoption.settings import Adoption
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -174,7 +174,7 @@ class AdoptedService:
     #: The IDs of the nodes on which a task would have a volume without its data.
     wrong_nodes: frozenset[str] = frozenset()
     #: Why its volumes wouldn't be safe during sleep. Empty if they would.
-    unheld: str = ""
+    unguarded: str = ""
     #: As it is stored.
     record: AdoptionRecord = AdoptionRecord()  # noqa: RUF009  # immutable
     #: The result of the latest inspection of its containers. None while that is pending.

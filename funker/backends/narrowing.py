@@ -18,7 +18,7 @@ from funker.backends import propagation
 from funker.backends.errors import AccessNotEnforced, EngineUnavailable, NotAManager
 from funker.backends.interfaces.access import AccessManager
 from funker.backends.models import Deployment
-from funker.backends.operations.held import require_held
+from funker.backends.operations.locks import require_lock
 from funker.progress_log import report_progress
 from funker.protocol.defaults import MIN_REFRESH_INTERVAL_S
 from funker.protocol.errors import FunkerError
@@ -53,7 +53,7 @@ def deploy(backend: AccessManager, spec: FunctionSpec, run: Callable[[], Deploym
     if before and upcoming.beyond(before):
         time.sleep(MIN_REFRESH_INTERVAL_S)  # or a gateway might refuse the user's next request
     with contextlib.suppress(EngineUnavailable, NotAManager):  # it was deployed all the same
-        require_held(name)  # a rollback may have replaced it during the last wait
+        require_lock(name)  # a rollback may have replaced it during the last wait
     return replace(
         deployment, warnings=(*deployment.warnings, *warnings), is_confirmed=not warnings
     )

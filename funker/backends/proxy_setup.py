@@ -13,13 +13,8 @@ import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
-from funker.backends.controller_settings import split_names
-from funker.backends.errors import MissingResource, NetworkUnusable
-from funker.names.lookup import short
-from funker.protocol.defaults import PROXY_PORT
-from funker.protocol.key_permissions import TRAEFIK
-from funker.spec.adoption.service import ServiceDescription
-from funker.spec.adoption.traefik.instances import (
+from funker.adoption.service import ServiceDescription
+from funker.adoption.traefik.instances import (
     API_ENTRY_POINT,
     CONFIGURATION_FILES,
     DEFAULT_API_PORT,
@@ -27,6 +22,11 @@ from funker.spec.adoption.traefik.instances import (
     Traefik,
     find_traefiks,
 )
+from funker.backends.controller_settings import split_names
+from funker.backends.errors import MissingResource, NetworkUnusable
+from funker.names.lookup import short
+from funker.protocol.defaults import PROXY_PORT
+from funker.protocol.key_permissions import TRAEFIK
 from funker.spec.route import split_list
 
 #: The setting with the Traefik services that need no token.

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from funker.spec import FunctionSpec, SpecError
-from funker.spec.adoption.traefik.service_labels import (
+from funker.adoption.traefik.service_labels import (
     ServiceLabels,
     label_name,
     names_gateway,
 )
+from funker.spec import FunctionSpec, SpecError
 from funker.spec.labels import read_http, read_policies, write_policies
 from funker.spec.policies.http_settings import POLICY_ROWS
 

@@ -223,7 +223,7 @@ class Session:
         """Connect to a function without loading the backend. None if that takes the backend."""
         if self.backend_name() is not BackendName.LOCAL:
             return None
-        from funker.backends.local.control_plane import quick_transport
+        from funker.backends.local.install import quick_transport
 
         return quick_transport.connect(self.environ, name)
 
@@ -337,12 +337,12 @@ def renew_runtime(
     `force` skips the check for databases on no volume. Raises `FunkerError`.
     """
     if session.backend_name() is BackendName.LOCAL:
-        from funker.backends.local.control_plane.lifecycle import require_current
+        from funker.backends.local.install.lifecycle import require_current
 
         require_current(session.backend().find(name).name, session.environ)
         return None
     from funker.backends.swarm import runtime_upgrade
-    from funker.backends.swarm.images import is_too_old
+    from funker.backends.swarm.images.function_images import is_too_old
     from funker.deploy.database_guard import require_no_silent_replicas, require_saved
 
     def precondition(old_image: str) -> None:

@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 from funker.admin.fleet_api import Endpoint
 from funker.backends.errors import BackendError
 from funker.backends.interfaces.combined import FunctionLocator
-from funker.backends.url_check import was_turned_off
+from funker.backends.policy.url_check import was_turned_off
 from funker.spec.access import Access
 from funker.spec.environments import is_preview
 from funker.spec.function_url import urls_of

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Literal, NamedTuple
 
 from funker.admin.fleet_api import Endpoint
-from funker.backends.steps import Description
+from funker.backends.policy.steps import Description
 from funker.protocol.errors import FunkerError
 from funker.spec.export import Difference
 from funker.spec.parse.masking import masked

@@ -7,7 +7,6 @@ import re
 from collections.abc import Iterable
 
 from funker.spec import FunctionSpec, disposable
-from funker.spec.adoption.images import TRANSIENT_PATHS
 from funker.spec.environments import temporary_owner
 from funker.spec.parse.values import SpecError
 
@@ -22,7 +21,7 @@ def unmounted(spec: FunctionSpec, volumes: Iterable[str]) -> list[str]:
         for mount in spec.mounts
         if mount.source or mount.type == "tmpfs" or mount.read_only
     }
-    without_data = (*TRANSIENT_PATHS, *disposable.paths_of(spec.labels))
+    without_data = (*disposable.TRANSIENT_PATHS, *disposable.paths_of(spec.labels))
     paths = {*map(disposable.normalized, volumes)} - mounted
     return sorted(path for path in paths if not disposable.is_below(path, without_data))
 

@@ -84,7 +84,7 @@ class ProjectSecrets:
 
     def unstage(self, name: str) -> None:
         """Switch a function back to the secrets themselves. Raises like `FunctionWriter.deploy`."""
-        with self._backend.operations.hold("deploy", function_of_canary(name) or name):
+        with self._backend.operations.lock("deploy", function_of_canary(name) or name):
             spec = self._backend.deployed_spec(name)
             if spec and self._is_staged(spec):
                 self._backend.deploy(without_staged_secrets(spec))

@@ -8,13 +8,13 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
-from funker.backends import steps
-from funker.backends.deployment import needs_release_command, rollout_steps
 from funker.backends.interfaces.combined import DeployBackend
 from funker.backends.models import Deployment
 from funker.backends.narrowing import require_enforceable
-from funker.backends.steps import Description, Step
-from funker.backends.url_check import UrlCheck
+from funker.backends.policy import steps
+from funker.backends.policy.deployment import needs_release_command, rollout_steps
+from funker.backends.policy.steps import Description, Step
+from funker.backends.policy.url_check import UrlCheck
 from funker.deploy import smoke_tests
 from funker.deploy.database_guard import stops_replicas
 from funker.deploy.request import DeployRequest
@@ -121,7 +121,7 @@ class Replacement:
         return Step(steps.describe(parts), lambda self: self._deploy(workers, migrates=migrates))
 
     def _deploy(self, workers: Sequence[str], *, migrates: bool) -> None:
-        with paused_workers.holding(self.backend, workers, self.about.deploy_id):
+        with paused_workers.locked(self.backend, workers, self.about.deploy_id):
             deployment = self.backend.deploy(
                 self.spec,
                 about=self.about,

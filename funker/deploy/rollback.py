@@ -70,7 +70,7 @@ def roll_back(backend: RolloutBackend, target: Version, about: DeployInfo) -> De
     assert target.spec is not None
     deployed = backend.deployed()
     before = deployed.get(target.spec.name)
-    with backend.operations.hold("rollback", target.spec.name):
+    with backend.operations.lock("rollback", target.spec.name):
         restored = restorable(backend, target)  # now that no other command can change it
         assert restored.spec is not None
         spec = with_url(backend, restored.spec, deployed)
@@ -136,7 +136,7 @@ def _end_canary(
             f"the canary of {name} is already being promoted",
             hint=f"Wait until `funker ls` no longer lists {canary_of(name)}, and {next_step} then.",
         )
-    with backend.operations.hold("rollback", name):
+    with backend.operations.lock("rollback", name):
         while record.id == id and record.has_step:
             stored = rollout_steps.advance(
                 backend, record, lambda current: rollout_steps.run_step(backend, current, now)

@@ -11,9 +11,9 @@ import shlex
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from funker.backends.deployment import old_version_hint
 from funker.backends.errors import DeployFailed
 from funker.backends.interfaces.combined import EnvironmentBackend
+from funker.backends.policy.deployment import old_version_hint
 from funker.client.transport.base import invoke
 from funker.protocol import arguments
 from funker.protocol.errors import CallError

@@ -12,8 +12,8 @@ from typing import Any
 
 from funker.backends.installation_format import FORMAT
 from funker.backends.local.backend import Local
-from funker.backends.local.control_plane import lifecycle, saved_settings
-from funker.backends.local.control_plane.saved_settings import OFF, UpOptions
+from funker.backends.local.install import lifecycle, saved_settings
+from funker.backends.local.install.saved_settings import OFF, UpOptions
 from funker.backends.local.state import StateDirectory
 from funker.migrations import canaries, defaults, project_secrets
 from funker.migrations.migration import Migration, Step

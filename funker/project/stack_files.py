@@ -11,11 +11,11 @@ from typing import NamedTuple
 
 from ruamel.yaml.error import ReusedAnchorWarning
 
+from funker.adoption.inventory import Inventory, LabelLayout
+from funker.adoption.stack_file import describe_stack
+from funker.adoption.stack_syntax import Fields, StackSyntaxError, merge, normalize
+from funker.adoption.stack_variables import StackVariables
 from funker.project.yaml_document import Document, FileError, Path_
-from funker.spec.adoption.inventory import Inventory, LabelLayout
-from funker.spec.adoption.stack_file import describe_stack
-from funker.spec.adoption.stack_syntax import Fields, StackSyntaxError, merge, normalize
-from funker.spec.adoption.stack_variables import StackVariables
 from funker.spec.parse.text_files import (
     MAX_SETTINGS_BYTES,
     TextError,

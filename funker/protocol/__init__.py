@@ -21,7 +21,7 @@ defaults          defaults and limits that several processes share
 pause             whether the controller is paused
 connection        a client's ZeroMQ connection to the router
 bypass/           connections that bypass the router: leases and tickets
-anchors/          queries to the controller's agents on each node
+anchors/          queries to the controller's anchor on each node
 channels          lets several peers share one connection
 heartbeat         a client's heartbeat and liveness tracking of the router
 home_check        whether a replica that mounts data may load on its node

@@ -44,7 +44,7 @@ class Expiry:
         """Remove one environment, after checking that no deploy has renewed it in the meantime."""
         listed = ", ".join(sorted(names))
         try:
-            with self._backend.operations.hold("expiry", *names):
+            with self._backend.operations.lock("expiry", *names):
                 deployed = self._backend.deployed()
                 labels = [(name, spec.labels) for name, spec in deployed.items()]
                 if names in map(frozenset, expired(labels, time.time())):

@@ -10,7 +10,7 @@ from functools import partial
 from funker.backends.controllers import Action, FleetSnapshot
 from funker.backends.errors import Busy, Overtaken
 from funker.backends.interfaces.combined import DeployBackend
-from funker.backends.operations.held import held_records
+from funker.backends.operations.locks import current_locks
 from funker.backends.operations.record import ENDED
 from funker.deploy import rollout_steps
 from funker.names.canaries import canary_of
@@ -62,7 +62,7 @@ class Recovery:
 
     def _run(self, name: str) -> None:
         try:
-            with self._operations.hold("recovery", name):
+            with self._operations.lock("recovery", name):
                 self._recover(name)
         except Busy, Overtaken:  # the next holder goes on
             pass
@@ -70,21 +70,21 @@ class Recovery:
             log.warning("can't recover %s: %s", name, error.message, extra={"function": name})
 
     def _recover(self, name: str) -> None:
-        backend, held = self._backend, held_records.get()[name]
-        if held.replaced is None:  # otherwise `hold` has done this
+        backend, lock = self._backend, current_locks.get()[name]
+        if lock.replaced is None:  # otherwise `hold` has done this
             self._operations.leftovers.recover(name)
-        elif held.replaced.kind != "recovery":
-            log.warning("%s: the %s was interrupted", name, held.replaced, extra={"function": name})
+        elif lock.replaced.kind != "recovery":
+            log.warning("%s: the %s was interrupted", name, lock.replaced, extra={"function": name})
         canary = backend.deployed_spec(canary_of(name))
         if canary and is_canary(canary.labels) and not weight_of(canary.labels):  # for `--check`
             backend.remove(canary.name, wait=False)
-        if held.unverified and (spec := backend.deployed_spec(name)) and not is_canary(spec.labels):
+        if lock.unverified and (spec := backend.deployed_spec(name)) and not is_canary(spec.labels):
             function = backend.find(name)
             # A deploy would unpin the function, or start it after an interrupted release command.
             is_held_back = function.pinned or self._operations.leftovers.is_stopped(name)
-            if version_id(function.labels) == held.unverified and not is_held_back:
-                self._verify(spec, held.unverified)
-        held.unverified = ""
+            if version_id(function.labels) == lock.unverified and not is_held_back:
+                self._verify(spec, lock.unverified)
+        lock.unverified = ""
 
     def _verify(self, spec: FunctionSpec, version: str) -> None:
         """Wait for the version's replicas as its deploy would have, and roll back if they fail."""

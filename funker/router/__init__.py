@@ -7,6 +7,4 @@ sockets      the ZeroMQ ROUTER socket that peers connect to
 descriptors  finds the descriptors that libzmq holds for a socket
 auth         authenticates connections by key
 settings     the router's environment variables
-anchor       the per-node agent that serves dispatch logs to routers on other nodes
-cgroups      reads the CPU time and the memory of containers, for the anchor
 """

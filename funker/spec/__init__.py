@@ -18,7 +18,6 @@ labels              stores settings as service labels
 replica_env         passes settings to replicas as environment variables
 export              formats settings for files and diffs
 openfaas            translates OpenFaaS functions and stack files
-adoption            what Funker may do with ordinary swarm services
 reserved_names      function names, secret names and labels that users can't use
 reserved_variables  environment variables that users can't set
 versions            version history and rollback targets

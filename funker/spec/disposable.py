@@ -10,6 +10,16 @@ from funker.spec.parse.values import SpecError
 from funker.spec.route import split_list
 
 LABEL = "funker.disposable"
+#: Nothing in or below these paths is data.
+TRANSIENT_PATHS = (
+    *("/tmp", "/run", "/var/run", "/var/tmp", "/var/log", "/var/cache"),  # noqa: S108
+    # MongoDB's image declares this volume, but only the config servers of shards use it.
+    "/data/configdb",
+    # nginx buffers large bodies there, if it comes from Debian's or Alpine's package.
+    *(f"/var/lib/nginx/{name}" for name in ("body", "proxy", "fastcgi", "uwsgi", "scgi", "tmp")),
+    # The engine provides these, and doesn't list them as mounts.
+    *("/dev", "/proc", "/sys", "/etc/hosts", "/etc/hostname", "/etc/resolv.conf"),
+)
 
 
 def parse_paths(text: str) -> tuple[str, ...]:

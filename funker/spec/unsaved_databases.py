@@ -9,7 +9,6 @@ from typing import NamedTuple
 
 from funker.protocol.status import ReplicaStatus
 from funker.spec import disposable
-from funker.spec.adoption.images import TRANSIENT_PATHS
 from funker.spec.environments import temporary_owner
 from funker.spec.function import FunctionSettings
 
@@ -40,7 +39,7 @@ def unsaved_databases(
     """Return the databases of the serving replicas, except those that the spec calls disposable."""
     if temporary_owner(spec.labels):  # `funker dev` keeps its databases
         return []
-    without_data = (*TRANSIENT_PATHS, *disposable.paths_of(spec.labels))
+    without_data = (*disposable.TRANSIENT_PATHS, *disposable.paths_of(spec.labels))
     databases = (
         UnsavedDatabase(posixpath.join(replica.directory or _APP_DIRECTORY, path), replica, path)
         for replica in replicas

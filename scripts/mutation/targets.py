@@ -104,10 +104,10 @@ AREAS: dict[str, list[Group]] = {
     ],
     "adoption": [
         Group(
-            "funker/spec/adoption",
+            "funker/adoption",
             "settings labels dependencies traefik/routing traefik/obstacles traefik/priorities "
             "traefik/route_copy traefik/provider",
-            "unit/spec/adoption",
+            "unit/adoption",
         ),
         Group(
             "funker/reconciler/adopted",
@@ -134,7 +134,9 @@ AREAS: dict[str, list[Group]] = {
     ],
     # These modules aren't pure. Their tests use the fake engine.
     "swarm": [
-        Group("funker/backends/swarm", "adopted/fleet exec_command/service node_exclusion", ""),
+        Group(
+            "funker/backends/swarm", "adopted/fleet exec_command/service images/node_exclusion", ""
+        ),
         Group("funker/backends/swarm/rollout", "stop_first release_command outside_changes", ""),
         Group(
             "funker/backends/swarm/volumes",

@@ -5,12 +5,12 @@ Modules are given by their import names.
 
 from __future__ import annotations
 
+from funker.adoption import labels as adoption_labels
 from funker.backends.controller_settings import CONTROLLER_SETTINGS
 from funker.cli import command_tree, exit_codes
 from funker.cli.help import formatting
 from funker.protocol import errors as call_errors
 from funker.spec import labels
-from funker.spec.adoption import labels as adoption_labels
 from funker.spec.settings_table import SETTINGS
 
 __all__ = ["adoption_labels", "call_errors", "command_tree", "exit_codes", "labels"]

@@ -6,8 +6,8 @@ import textwrap
 import pytest
 import yaml
 
-from funker.spec.adoption.service import ServiceDescription
-from funker.spec.adoption.settings import read_adoptions
+from funker.adoption.service import ServiceDescription
+from funker.adoption.settings import read_adoptions
 from tests.docs.pages import PAGES, name_of
 
 _EXAMPLE = re.compile(r"^<!-- needs=stack -->\n```yaml\n(.*?)^```$", re.MULTILINE | re.DOTALL)

@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 
-from funker.backends.local.control_plane.controller_process import controller_processes
+from funker.backends.local.install.controller_process import controller_processes
 from funker.client.call_encoding import decode_result, encode_value
 from funker.client.transport.base import invoke
 from funker.images.source.reader import read_source

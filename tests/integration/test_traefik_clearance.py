@@ -13,12 +13,12 @@ import subprocess
 
 import pytest
 
+from funker.adoption.service import ServiceDescription
+from funker.adoption.settings import read_adoptions
 from funker.gateway.adopted.directory import Directory, Signer
 from funker.gateway.adopted.provider import Selection, document_for
 from funker.gateway.adopted.traefik_api import TraefikApi
 from funker.protocol.upstreams import CLEARED, DISABLED, OBJECTED, ReportedTraefik, Upstream
-from funker.spec.adoption.service import ServiceDescription
-from funker.spec.adoption.settings import read_adoptions
 from tests.conda_forge import conda_program
 from tests.integration.traefik_rig import TRAEFIK, USERS, Server, get, is_listening, version_of
 from tests.ports import free_port

@@ -15,9 +15,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from funker.spec.adoption.traefik import schema
-from funker.spec.adoption.traefik.provider import SERVICE_HEADER, ProvidedService, build_document
-from funker.spec.adoption.traefik.routing import TraefikLabels
+from funker.adoption.traefik import schema
+from funker.adoption.traefik.provider import SERVICE_HEADER, ProvidedService, build_document
+from funker.adoption.traefik.routing import TraefikLabels
 from tests.conda_forge import conda_program
 from tests.integration.traefik_rig import (
     HEALTH_PATH,

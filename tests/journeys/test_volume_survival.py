@@ -5,7 +5,7 @@ import functools
 
 import pytest
 
-from funker.backends.swarm.services.exclusion_label import home_constraints
+from funker.backends.swarm.services.home_label import home_constraints
 from funker.backends.swarm.volumes import store
 from tests import releases
 from tests.swarm.conftest import _an_engine_with_a_swarm, engine, shared_lab  # noqa: F401

@@ -15,11 +15,12 @@ import time
 from collections import Counter
 from dataclasses import dataclass, replace
 
-from funker.backends import deployment, models, narrowing, propagation
-from funker.backends.deployment import RolloutPlan, RunningVersion
+from funker.backends import models, narrowing, propagation
 from funker.backends.errors import DeployFailed, EngineUnavailable
 from funker.backends.models import DeployedFunction
 from funker.backends.operations.manager import Operations
+from funker.backends.policy import deployment
+from funker.backends.policy.deployment import RolloutPlan, RunningVersion
 from funker.backends.store_backend import StoreBackend
 from funker.names.canaries import canary_of
 from funker.protocol.errors import FunctionNotFound, FunkerError

@@ -9,7 +9,7 @@ from dataclasses import replace
 
 import pytest
 
-from funker.backends.swarm.storage import registry_health
+from funker.backends.swarm.images import registry_health
 from funker.notifications import alerts, messages, problems, stored_state
 from funker.notifications.alerts import Change, ChangeKind, State
 from funker.notifications.problems import Status

@@ -6,13 +6,13 @@ import random
 
 import pytest
 
+from funker.adoption.service import STACK_IMAGE
 from funker.backends.errors import BackendError
 from funker.backends.swarm.adopted import owners
 from funker.backends.swarm.services.adoption_records import load_ownerships
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.store import SwarmStore
 from funker.migrations.swarm.adopted import record_unknown_counts, restore_lowered_counts
-from funker.spec.adoption.service import STACK_IMAGE
 from tests.simulation.owner_world import (
     CRASHES,
     CRASHES_LATER,

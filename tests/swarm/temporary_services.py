@@ -9,9 +9,9 @@ from __future__ import annotations
 from docker import DockerClient
 from docker.models.services import Service
 
-from funker.backends.swarm import pruning_job
+from funker.backends.swarm.images import pruning_job
 from funker.backends.swarm.temporary_service import NODE_JOB_LABEL, NODE_JOB_NAME
-from funker.backends.swarm.volumes import holder
+from funker.backends.swarm.volumes import guard
 
 
 def lasting_services(manager: DockerClient) -> list[Service]:
@@ -25,4 +25,4 @@ def lasting_services(manager: DockerClient) -> list[Service]:
 
 def is_temporary(name: str) -> bool:
     """Whether a service, container or config belongs to one of those services."""
-    return name.startswith((NODE_JOB_NAME, pruning_job.NAME, holder.NAME))
+    return name.startswith((NODE_JOB_NAME, pruning_job.NAME, guard.NAME))

@@ -16,13 +16,13 @@ from pathlib import Path
 import docker
 import pytest
 
-from funker.backends.swarm.control_plane import saved_settings
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.docker_context import Endpoint
+from funker.backends.swarm.images.monitor import StorageMonitor
+from funker.backends.swarm.install import saved_settings
 from funker.backends.swarm.services.log_rotation import LOG_DRIVER
 from funker.backends.swarm.services.network import STACK, STACK_LABEL
 from funker.backends.swarm.snapshot import read_snapshot
-from funker.backends.swarm.storage.monitor import StorageMonitor
 from funker.backends.swarm.temporary_service import MANUAL_BACKUP, SCHEDULED_BACKUP
 from funker.images.builder import Image
 from funker.images.registry import push

@@ -7,8 +7,8 @@ import contextlib
 from docker import DockerClient
 
 from funker.backends.installation_format import FIRST_FORMAT
-from funker.backends.swarm.control_plane import saved_settings
 from funker.backends.swarm.engine.client import connect
+from funker.backends.swarm.install import saved_settings
 from funker.protocol.key_files import make_keys, parse
 
 

@@ -19,8 +19,8 @@ from ruamel.yaml import YAML
 
 from funker import Unauthorized, call
 from funker.backends.models import PreparedImage
-from funker.backends.swarm import images
 from funker.backends.swarm.engine.client import connect
+from funker.backends.swarm.images import function_images
 from funker.images.source.reader import read_source
 from funker.progress_log import progress_handler
 from tests.ports import free_port
@@ -217,7 +217,9 @@ def test_an_image_that_the_registry_has_for_the_same_source_is_not_built_again(
 
         def prepare_image() -> PreparedImage:
             with progress_handler(output.append):
-                return images.prepare(swarm, source, base=BASE, registry=lab_registry, tag=None)
+                return function_images.prepare(
+                    swarm, source, base=BASE, registry=lab_registry, tag=None
+                )
 
         first = prepare_image()
         engine.images.remove(first.image_name, force=True)

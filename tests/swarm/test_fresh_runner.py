@@ -8,7 +8,7 @@ from docker import DockerClient
 
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.docker_context import Endpoint
-from funker.backends.swarm.images import prepare
+from funker.backends.swarm.images.function_images import prepare
 from funker.deploy.pipeline import open_source
 from funker.images import builder
 from funker.progress_log import progress_handler

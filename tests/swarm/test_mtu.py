@@ -13,9 +13,9 @@ from unittest import mock
 import docker
 import pytest
 
-from funker.backends.swarm.control_plane import mtu_change
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.docker_context import Endpoint
+from funker.backends.swarm.install import mtu_change
 from funker.backends.swarm.services.network import FUNCTION_NETWORKS, MTU_OPTION
 from tests.cluster import Cluster
 from tests.swarm.test_nodes import registry_image

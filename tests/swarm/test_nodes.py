@@ -13,7 +13,6 @@ from typing import Any
 import docker
 import pytest
 
-from funker.backends import restarts
 from funker.backends.errors import (
     ImageMissing,
     NotAManager,
@@ -21,6 +20,7 @@ from funker.backends.errors import (
     VolumeUnavailable,
 )
 from funker.backends.models import OneOffCommand
+from funker.backends.policy import restarts
 from funker.backends.swarm.backend import Swarm
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.docker_context import Endpoint

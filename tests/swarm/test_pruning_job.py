@@ -13,8 +13,8 @@ from typing import Any
 import docker
 import pytest
 
-from funker.backends.swarm import pruning_job
 from funker.backends.swarm.engine.client import connect
+from funker.backends.swarm.images import pruning_job
 from funker.images.plan import LABEL_BASE, TAG_DIGITS
 from tests.waiting import until
 

@@ -11,7 +11,7 @@ import pytest
 from docker import DockerClient
 
 from funker.backends.swarm.engine.client import connect
-from funker.backends.swarm.images import buildx_for
+from funker.backends.swarm.images.function_images import buildx_for
 from funker.images import builder, runtime_upgrade
 from funker.images.builder import build
 from funker.images.languages.language_versions import DEFAULT_BASE, DEFAULT_NODE

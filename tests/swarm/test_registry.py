@@ -17,7 +17,7 @@ import pytest
 from docker import DockerClient
 
 from funker.backends.swarm.engine.client import connect
-from funker.backends.swarm.images import prepare_existing
+from funker.backends.swarm.images.function_images import prepare_existing
 from funker.images.builder import Image
 from funker.images.languages.language_versions import DEFAULT_BASE
 from funker.images.registry import PushError, push

@@ -14,7 +14,7 @@ from typing import Any
 import docker
 import pytest
 
-from funker.backends.swarm.control_plane import saved_settings
+from funker.backends.swarm.install import saved_settings
 from funker.util import direct_http
 from tests.cluster import Cluster
 from tests.command_line import Funker

@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from funker.backends.swarm.volumes import holder, store
+from funker.backends.swarm.volumes import guard, store
 from tests.notification_servers import address_for_containers, webhook
 from tests.swarm.volume_lab import VolumeLab, Writer
 from tests.waiting import WAIT_TIMEOUT_S, until
@@ -143,7 +143,7 @@ def test_no_prune_takes_the_volume_of_a_sleeping_app_until_that_is_removed(lab):
         until(lambda: lab.is_asleep(name), "sleep")
         lab.prune("node2")
         assert lab.numbers(name) == ["1"]
-        container = lab.docker("node2", "ps", "-ql", f"--filter=name={holder.NAME}")
+        container = lab.docker("node2", "ps", "-ql", f"--filter=name={guard.NAME}")
         (details,) = json.loads(lab.docker("node2", "inspect", container))
         assert not any(mount["RW"] for mount in details["Mounts"])
         status = lab.docker("node2", "exec", container, "cat", "/proc/1/status")

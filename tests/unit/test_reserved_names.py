@@ -6,7 +6,7 @@ from pathlib import Path
 
 from funker.backends.local import logs
 from funker.backends.local.state import StateDirectory
-from funker.backends.swarm.control_plane import secrets
+from funker.backends.swarm.install import secrets
 from funker.backends.swarm.services.service_spec import CLIENT_SECRET
 from funker.spec import access, canary, environments, reserved_names
 from funker.spec.environments import TEMPORARY_LABEL

@@ -8,12 +8,12 @@ from pathlib import Path
 import pytest
 from ruamel.yaml import YAML
 
-from funker.backends import restarts
 from funker.backends.local import forked_module, rollout
 from funker.backends.local.builder import snapshot
+from funker.backends.policy import restarts
 from funker.backends.swarm import housekeeping
-from funker.backends.swarm.control_plane import component_update
-from funker.backends.swarm.control_plane.up import apply as apply_up
+from funker.backends.swarm.install import component_update
+from funker.backends.swarm.install.up import apply as apply_up
 from funker.backends.swarm.relay import client, process
 from funker.backends.swarm.services import service_reader, tasks
 from funker.backup.volumes import packing

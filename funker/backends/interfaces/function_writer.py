@@ -13,7 +13,7 @@ from funker.spec import FunctionSpec
 from funker.spec.versions import NO_DEPLOY_INFO, DeployInfo
 
 if TYPE_CHECKING:
-    from funker.backends.url_check import UrlCheck
+    from funker.backends.policy.url_check import UrlCheck
 
 
 class FunctionWriter(Protocol):

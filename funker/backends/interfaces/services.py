@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Protocol
 
-from funker.spec.adoption.service import ServiceDescription
+from funker.adoption.service import ServiceDescription
 
 if TYPE_CHECKING:
-    from funker.spec.adoption.inventory import Inventory
+    from funker.adoption.inventory import Inventory
 
 
 class ServiceManager(Protocol):

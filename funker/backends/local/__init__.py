@@ -9,7 +9,7 @@ process             one replica's process
 rollout             rolling updates and restarts
 preflight           tests a change in a replica that gets no calls
 one_off             runs a release command, or that of `funker exec`
-control_plane       `funker up` and `down`, and the controller's processes
+install             `funker up` and `down`, and the controller's processes
 forked_module       runs a controller process as a fork of the agent
 caddy               runs Caddy, for HTTPS
 controller_keys     key files of the controller and of functions

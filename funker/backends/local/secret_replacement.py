@@ -9,13 +9,13 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from funker.backends import restarts
 from funker.backends.errors import NoController
 from funker.backends.local import agent_api, function_secrets, is_running
 from funker.backends.local.rollout import LocalRestart
 from funker.backends.local.state import Record, StateDirectory
 from funker.backends.models import SecretChange
-from funker.backends.url_check import CheckedBackend
+from funker.backends.policy import restarts
+from funker.backends.policy.url_check import CheckedBackend
 from funker.progress_log import report_warning
 
 

@@ -18,8 +18,8 @@ from pathlib import Path
 from funker.backends.errors import ControllerFailed, MissingResource
 from funker.backends.local import function_secrets, paths
 from funker.backends.local.backend import Local
-from funker.backends.local.control_plane import lifecycle
-from funker.backends.local.control_plane.saved_settings import OFF, UpOptions
+from funker.backends.local.install import lifecycle
+from funker.backends.local.install.saved_settings import OFF, UpOptions
 from funker.backends.local.process import remove_tree
 from funker.backends.local.state import StateDirectory
 

@@ -2,6 +2,6 @@
 
 record   the operation record, and the rules for each kind of change
 store    stores the records, and decides whether their holders are alive
-held     the records that the current command holds, and the check before each of its writes
+locks    the records that the current command has locked, and the check before each write
 manager  takes and releases records, and cleans up after interrupted commands
 """

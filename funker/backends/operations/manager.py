@@ -22,7 +22,7 @@ from typing import Literal, NamedTuple, Protocol
 
 from funker.backends.errors import BackendError, Busy, NameTaken
 from funker.backends.labelled_store import LabelledStore
-from funker.backends.operations.held import HeldRecord, held_records, require_held
+from funker.backends.operations.locks import LockedRecord, current_locks, require_lock
 from funker.backends.operations.record import (
     ENDED,
     KINDS,
@@ -86,64 +86,64 @@ class Operations:
         return {name: record for name, record in records.items() if record.phase != ENDED}
 
     @contextlib.contextmanager
-    def hold(self, kind: str, *names: str, deploy_id: str = "") -> Iterator[None]:
-        """Hold the records of these functions, by full name, for a change of one of `KINDS`.
+    def lock(self, kind: str, *names: str, deploy_id: str = "") -> Iterator[None]:
+        """Lock the records of these functions, by full name, for a change of one of `KINDS`.
 
         Reentrant. Raises `Busy` if it can't wait for another holder.
         """
-        outer = {name: held for name, held in held_records.get().items() if not held.is_released}
+        outer = {name: lock for name, lock in current_locks.get().items() if not lock.is_released}
         shared = [outer[name] for name in names if name in outer]
-        for held in shared:
-            held.users += 1
+        for lock in shared:
+            lock.users += 1
         try:
             missing = sorted({*names} - outer.keys())
             with self._taken(kind, missing, deploy_id) if missing else contextlib.nullcontext():
                 yield
         except Exception:
-            for held in shared:
-                held.needs_recovery = True
+            for lock in shared:
+                lock.needs_recovery = True
             raise
         finally:
-            for held in shared:
-                held.users -= 1
+            for lock in shared:
+                lock.users -= 1
 
     @contextlib.contextmanager
-    def hold_all(self, kind: str, find_names: Callable[[], set[str]]) -> Iterator[None]:
-        """Like `hold`, for a set of functions that may grow during the wait."""
+    def lock_all(self, kind: str, find_names: Callable[[], set[str]]) -> Iterator[None]:
+        """Like `lock`, for a set of functions that may grow during the wait."""
         while True:
             names = find_names()
-            with self.hold(kind, *names):
+            with self.lock(kind, *names):
                 if find_names() <= names:
                     yield
                     return
 
     def release(self, name: str) -> None:
-        """Release one record of the enclosing `hold`, if it has that. Raises no `BackendError`."""
-        held = held_records.get().get(name)
-        if held is None or held.is_released:
+        """Release one record of the enclosing `lock`, if it has that. Raises no `BackendError`."""
+        lock = current_locks.get().get(name)
+        if lock is None or lock.is_released:
             return
         with contextlib.suppress(BackendError):  # the record is lost, or will expire
             try:
-                self._recover(held)
+                self._recover(lock)
             finally:
-                held.release(is_finished=not held.needs_recovery)
+                lock.release(is_finished=not lock.needs_recovery)
 
     def wait_while_stopped(self, kind: str, name: str) -> None:
         """Wait for a `stop-first` change, before a command that only runs the function's code."""
         if self.leftovers.is_stopped(name):
-            with self.hold(kind, name):
+            with self.lock(kind, name):
                 pass
 
     def wait_for_release_command(self, name: str, deadline: float = math.inf) -> None:
         """Wait until the release command of an earlier deploy has ended, if one runs."""
         pause = _Wait(name, deadline)
         while self.leftovers.release_state(name) == "running":
-            require_held(name)
+            require_lock(name)
             pause("release command of an earlier deploy")
 
     @contextlib.contextmanager
     def _taken(self, kind: str, names: Iterable[str], deploy_id: str) -> Iterator[None]:
-        outer = held_records.get()
+        outer = current_locks.get()
         holder, deadline = requester.get() or Requester(user_at_host())
         if KINDS[kind].is_automatic:
             holder, deadline = "the controller", -math.inf
@@ -157,19 +157,19 @@ class Operations:
             kind=kind,
             deploy_id=deploy_id,
         )
-        taken: dict[str, HeldRecord] = {}
+        taken: dict[str, LockedRecord] = {}
         is_done = threading.Event()
         threading.Thread(target=_renew, args=(taken, is_done), name="renewal", daemon=True).start()
         own_ids.add(record.id)
         try:
             for name in names:
                 taken[name] = self._take(replace(record, function=name), deadline)
-                held_records.set({**outer, **taken})
+                current_locks.set({**outer, **taken})
                 self._prepare(taken[name], deadline)
-            with self.hold(kind, *taken):
+            with self.lock(kind, *taken):
                 yield
         except KeyboardInterrupt:
-            _interrupt([held for held in taken.values() if not held.is_released])
+            _interrupt([lock for lock in taken.values() if not lock.is_released])
             raise
         finally:
             try:
@@ -178,9 +178,9 @@ class Operations:
             finally:
                 is_done.set()
                 own_ids.discard(record.id)
-                held_records.set(outer)
+                current_locks.set(outer)
 
-    def _take(self, record: OperationRecord, deadline: float) -> HeldRecord:
+    def _take(self, record: OperationRecord, deadline: float) -> LockedRecord:
         name = record.function
         pause = _Wait(name, deadline)
         while True:
@@ -202,7 +202,7 @@ class Operations:
                 break
         if unfinished and unfinished.expires and unfinished.priority:
             report_note(f"{name}: cancelling the {unfinished}")
-        return HeldRecord(
+        return LockedRecord(
             self.store,
             record,
             unfinished,
@@ -210,9 +210,9 @@ class Operations:
             unverified=record.unverified,
         )
 
-    def _prepare(self, held: HeldRecord, deadline: float) -> None:
+    def _prepare(self, lock: LockedRecord, deadline: float) -> None:
         """Deal with the leftovers of earlier commands, whether or not they had a record."""
-        name, kind = held.record.function, KINDS[held.record.kind]
+        name, kind = lock.record.function, KINDS[lock.record.kind]
         state = self.leftovers.release_state(name)
         if state != "none" and self.leftovers.is_stopped(name):
             if kind.after_migration != "ignore":
@@ -225,13 +225,13 @@ class Operations:
         elif state == "ended":
             self.leftovers.clear_release(name)
         if kind.priority <= NORMAL_PRIORITY:  # an urgent command cleans up afterwards
-            self._recover(held)
+            self._recover(lock)
 
-    def _recover(self, held: HeldRecord) -> None:
-        if held.needs_recovery:
-            held.stored()
-            self.leftovers.recover(held.record.function)
-            held.needs_recovery = False
+    def _recover(self, lock: LockedRecord) -> None:
+        if lock.needs_recovery:
+            lock.stored()
+            self.leftovers.recover(lock.record.function)
+            lock.needs_recovery = False
 
 
 class _Wait:
@@ -251,26 +251,26 @@ class _Wait:
         time.sleep(_POLL_INTERVAL_S)
 
 
-def _renew(taken: dict[str, HeldRecord], is_done: threading.Event) -> None:
+def _renew(taken: dict[str, LockedRecord], is_done: threading.Event) -> None:
     """Keep renewing one of the records, which keeps all of them alive."""
     while not is_done.wait(RENEW_INTERVAL_S):
-        for held in [*taken.values()]:
-            with contextlib.suppress(BackendError):  # `require_held` reports a lost record
-                if not held.is_released:
-                    held.renew()
+        for lock in [*taken.values()]:
+            with contextlib.suppress(BackendError):  # `require_lock` reports a lost record
+                if not lock.is_released:
+                    lock.renew()
                     break
 
 
-def _interrupt(records: list[HeldRecord]) -> None:
+def _interrupt(records: list[LockedRecord]) -> None:
     """Pass a Ctrl-C on to other threads, say what is left, and leave that to the next holder."""
-    for held in records:
-        held.is_interrupted = True
+    for lock in records:
+        lock.is_interrupted = True
     deadline = time.monotonic() + _INTERRUPT_TIMEOUT_S
     with contextlib.suppress(KeyboardInterrupt):
-        while any(held.users for held in records) and time.monotonic() < deadline:
+        while any(lock.users for lock in records) and time.monotonic() < deadline:
             time.sleep(_POLL_INTERVAL_S)
-    for held in records:
-        name, kind, phase = held.record.function, held.record.kind, held.record.phase
+    for lock in records:
+        name, kind, phase = lock.record.function, lock.record.kind, lock.record.phase
         report_warning(f"the {kind} of {name} was interrupted: {LEFT_BEHIND[phase]}")
         with contextlib.suppress(BackendError):
-            held.release(is_finished=phase == "preparing" and not held.needs_recovery)
+            lock.release(is_finished=phase == "preparing" and not lock.needs_recovery)

@@ -10,13 +10,12 @@ services            translates between function specs and Docker services
 adopted             reads and scales adopted services, and hands them back
 usage               measures the CPU and the memory that replicas use
 rollout             rolling updates of functions: preflight, update, readiness, rollback
-control_plane       runs the router, gateway, reconciler and job service as a stack
+install             `funker up` and `down`: installs the controller as a stack
 volumes             the homes of local volumes
 volume_commands     `funker volume`
 copier              copies volumes, for moves, backups and restores
 leftovers           cleans up after an unfinished change
 runtime_upgrade     `funker rebuild` for a function without its source
-image_renewal       gives an image the current runtime, also for rollbacks and restores
 old_runtimes        the check of functions' runtimes before `funker up`
 node_status         the reports of `funker nodes`
 node_loss           predicts what the loss of a node takes down
@@ -25,14 +24,9 @@ exec_command        `funker exec`
 mtu                 tests whether large packets pass between nodes
 relay               tunnels calls from the CLI into the overlay network
 backup              backups and restores
-images              builds, finds and pushes images
-volume_images       images whose users can write to new volumes
-image_distribution  pulls images on nodes in advance
 temporary_service   short-lived services: preflights, checks, and jobs on each node
 pull_watch          reports which nodes are pulling an image, and why a pull may hang
-node_exclusion      keeps functions off the nodes that can't get their images
-pruning_job         removes unused images on all nodes
-storage             keeps images on all nodes, and checks and cleans up the registry
+images              builds, pushes, distributes and prunes images, and checks the registry
 function_secrets    creates, replaces and removes the secrets of `funker secret`
 key_rotation        rotates a function's key without downtime
 open_functions      gives functions the key and the network that an earlier deploy couldn't

@@ -15,10 +15,11 @@ import contextlib
 import secrets
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 
-from funker.backends import restarts
 from funker.backends.errors import BackendError, MissingResource, NameTaken, Removed
 from funker.backends.labelled_store import DIGEST_LABEL, SECRET_LABEL, Item
 from funker.backends.models import SecretChange
+from funker.backends.policy import restarts
+from funker.backends.policy.url_check import CheckedBackend
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service, Task
 from funker.backends.swarm.rollout.release_command import RELEASE_COMMAND_LABEL
@@ -40,7 +41,6 @@ from funker.backends.swarm.temporary_service import (
     is_abandoned,
     runs_once,
 )
-from funker.backends.url_check import CheckedBackend
 
 #: Marks a secret that was set with a key for `funker.fleet`, not by an operator.
 _DEPLOYER_LABEL = "funker.secret.of-deployers"

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from functools import partial
 
 from funker.backends.controllers import Action
-from funker.backends.swarm import pruning_job
 from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.images import pruning_job
 from funker.backends.swarm.rollout.preflight import remove_abandoned_preflights
 from funker.backends.swarm.services import function_keys
 from funker.backends.swarm.services.placement import hostname, is_down

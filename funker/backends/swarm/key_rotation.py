@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import contextlib
 
-from funker.backends import restarts
 from funker.backends.errors import BackendError, MissingResource
+from funker.backends.policy import restarts
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service
 from funker.backends.swarm.function_secrets import prepare_users

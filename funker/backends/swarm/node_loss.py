@@ -25,7 +25,7 @@ from funker.backends.swarm.services.tasks import has_started, is_running
 from funker.backends.swarm.volumes.rule import Homes, describe
 
 #: The components that run on every node, and serve only that node.
-_NODE_AGENTS = ("anchor", "registry-door", components.CADDY_SYNC)
+_ON_EACH_NODE = ("anchor", "registry-door", components.CADDY_SYNC)
 _COMPONENT_NAMES = {"caddy": "Caddy", "jobs": "the job service"}
 
 
@@ -107,7 +107,7 @@ def _component_losses(placed: _PlacedService, node_id: str) -> Iterator[str]:
     component = placed.component
     name = _COMPONENT_NAMES.get(component, f"the {component}")
     is_only_home = placed.homes == {node_id}
-    if component in _NODE_AGENTS:
+    if component in _ON_EACH_NODE:
         return
     if component in ("caddy", "registry"):  # their volumes, and Caddy's address, don't move
         if is_only_home:

@@ -8,7 +8,7 @@ from funker.backends.errors import BackendError, ImageMissing, RuntimeTooOld
 from funker.backends.release_check import release_numbers
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service
-from funker.backends.swarm.images import is_too_old
+from funker.backends.swarm.images.function_images import is_too_old
 from funker.backends.swarm.services import components
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.service_reader import container_of, stack_of

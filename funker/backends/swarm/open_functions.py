@@ -12,9 +12,9 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import NamedTuple
 
-from funker.backends import restarts
 from funker.backends.errors import BackendError, Removed
 from funker.backends.operations.manager import Operations
+from funker.backends.policy import restarts
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import SecretReference, Service
 from funker.backends.swarm.rollout.service_change import ServiceEdit
@@ -52,7 +52,7 @@ def describe(engine: Engine) -> list[str]:
 
 def close(engine: Engine, operations: Operations) -> list[str]:
     """Change the services, and wait for the new replicas. Returns a line for each function."""
-    with operations.hold_all("restart", lambda: set(_find(engine))), engine.errors():
+    with operations.lock_all("restart", lambda: set(_find(engine))), engine.errors():
         functions = _find(engine)
         edits = [_closed(engine, function) for function in functions.values()]
         # All at once, because a function without a key can't call one that has a key.

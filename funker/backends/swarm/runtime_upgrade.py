@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import replace
 
-from funker.backends import deployment
-from funker.backends.deployment import RolloutPlan
 from funker.backends.errors import NameTaken
 from funker.backends.labelled_store import VersionStore
 from funker.backends.models import Deployment
 from funker.backends.operations.manager import Operations
+from funker.backends.policy import deployment
+from funker.backends.policy.deployment import RolloutPlan
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service
-from funker.backends.swarm.image_renewal import renew_image, set_image
+from funker.backends.swarm.images.image_renewal import renew_image, set_image
 from funker.backends.swarm.leftovers import SwarmLeftovers
 from funker.backends.swarm.rollout.service_change import ServiceEdit
 from funker.backends.swarm.rollout.version_update import ServiceRollout, running_version
@@ -60,7 +60,7 @@ def upgrade_runtime(
         )
     precondition(old_image)
     operations = Operations(SwarmStore(engine), SwarmLeftovers(engine))
-    with operations.hold("rebuild", name), engine.errors():
+    with operations.lock("rebuild", name), engine.errors():
         service = Services(engine).existing(name)
         if container_of(service)["Image"] == old_image:
             spec = FunctionSpec(name=name, image=renewed.image, image_name=renewed.image_name)

@@ -15,7 +15,7 @@ from funker.cli.output import Format
 from funker.cli.session import backend_of
 
 if TYPE_CHECKING:
-    from funker.spec.adoption.inventory import Inventory
+    from funker.adoption.inventory import Inventory
 
 #: The width of the table in characters, unless a terminal is narrower.
 _MAX_WIDTH = 110
@@ -36,10 +36,10 @@ def adopt(
     json: options.Json = False,
 ) -> None:
     """Show which existing services can sleep, and the labels to add. Changes nothing."""
+    from funker.adoption.advice import advise
+    from funker.adoption.stack_file import UNKNOWN_STACK
     from funker.cli.views.adoption_advice import AdviceView
     from funker.project.stack_files import read_stack_files
-    from funker.spec.adoption.advice import advise
-    from funker.spec.adoption.stack_file import UNKNOWN_STACK
 
     output_format = options.resolve_format(format, json, default=Format.TABLE)
     stack = sources[0] if sources and len(sources) == 1 and _is_stack_name(sources[0]) else None

@@ -208,7 +208,7 @@ class _Rollback(NamedTuple):
             if function.name in names and function.is_stopped_for_update:
                 unfinished.setdefault(function.name, "")
         plan, histories = self._plan(names, unfinished.values())
-        with self._holding({*unfinished, *plan.targets, *plan.created}):
+        with self._locked({*unfinished, *plan.targets, *plan.created}):
             if unfinished:  # that deploy may have got further until it was cancelled
                 names = sorted({*names, *unfinished} & self.backend.deployed().keys())
                 plan, histories = self._plan(names, unfinished.values())
@@ -249,11 +249,11 @@ class _Rollback(NamedTuple):
         return plan, histories
 
     @contextlib.contextmanager
-    def _holding(self, names: Collection[str]) -> Iterator[None]:
+    def _locked(self, names: Collection[str]) -> Iterator[None]:
         """Hold the operation records, and show the messages of taking and releasing them."""
         with contextlib.ExitStack() as display, contextlib.ExitStack() as records:
             with output.progress():
-                records.enter_context(self.backend.operations.hold("rollback", *names))
+                records.enter_context(self.backend.operations.lock("rollback", *names))
             try:
                 yield
             finally:

@@ -97,8 +97,8 @@ class Foreground:
                 self._warn_once(hint)
 
     def _roll_out(self, desired: DesiredFunction, source: Source | None) -> Deployment:
-        from funker.backends.deployment import retry_hint
         from funker.backends.errors import DeployFailed, NameTaken
+        from funker.backends.policy.deployment import retry_hint
         from funker.cli.foreground.settings import as_temporary
         from funker.deploy.deployer import Deployer
         from funker.deploy.request import DeployRequest
@@ -218,7 +218,7 @@ class Foreground:
         notice_timer.start()
         try:
             if self._is_deploying:
-                with self.backend.operations.hold("removal", self.name):  # cancels the deploy
+                with self.backend.operations.lock("removal", self.name):  # cancels the deploy
                     pass
             deployed = self.backend.deployed_spec(self.name)
             self._is_replaced = deployed is not None and not self._owns(deployed)

@@ -7,15 +7,15 @@ import textwrap
 from collections.abc import Iterable, Iterator
 from itertools import groupby
 
+from funker.adoption.advice import Advice, ServiceAdvice
+from funker.adoption.finding import Finding
+from funker.adoption.inventory import Inventory
+from funker.adoption.labels import ROUTES_IN_LABELS, read_labels
+from funker.adoption.stack_file import UNKNOWN_STACK
+from funker.adoption.traefik.instances import Traefik, find_traefiks
 from funker.backends import proxy_setup
 from funker.cli import output
 from funker.names.lookup import short
-from funker.spec.adoption.advice import Advice, ServiceAdvice
-from funker.spec.adoption.finding import Finding
-from funker.spec.adoption.inventory import Inventory
-from funker.spec.adoption.labels import ROUTES_IN_LABELS, read_labels
-from funker.spec.adoption.stack_file import UNKNOWN_STACK
-from funker.spec.adoption.traefik.instances import Traefik, find_traefiks
 from funker.spec.reserved_names import SHARED_VOLUMES
 
 _HEADER = ("SERVICE", "SLEEPS", "MEMORY", "DETAILS")

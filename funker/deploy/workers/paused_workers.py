@@ -10,7 +10,7 @@ import contextlib
 from collections.abc import Collection, Iterator
 
 from funker.backends.interfaces.combined import DeployBackend
-from funker.backends.operations.held import held_records
+from funker.backends.operations.locks import current_locks
 from funker.deploy.ownership import owner_of
 from funker.deploy.workers.procfile_workers import other_workers
 from funker.spec import FunctionSpec
@@ -36,9 +36,9 @@ def workers_of(backend: DeployBackend, app: FunctionSpec, declared: Collection[s
 
 
 @contextlib.contextmanager
-def holding(backend: DeployBackend, workers: Collection[str], deploy_id: str) -> Iterator[None]:
+def locked(backend: DeployBackend, workers: Collection[str], deploy_id: str) -> Iterator[None]:
     """Hold the workers' records during the deploy of their app."""
-    with backend.operations.hold("deploy", *workers, deploy_id=deploy_id):
+    with backend.operations.lock("deploy", *workers, deploy_id=deploy_id):
         for name in workers:
-            held_records.get()[name].needs_recovery = True
+            current_locks.get()[name].needs_recovery = True
         yield

@@ -19,11 +19,11 @@ from collections.abc import Mapping, Sequence
 from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
 from typing import NamedTuple
 
+from funker.adoption.traefik.protections import protections
 from funker.gateway.http.parser import Head
 from funker.gateway.request.adopted_request import SERVICE_HEADER_NAME
 from funker.gateway.request.routes import host_of
 from funker.protocol.upstreams import ReportedTraefik, Upstream
-from funker.spec.adoption.traefik.protections import protections
 
 #: How long a copy of routes works after they have changed. Traefik polls the gateway every 5 s, and
 #: would need up to 15 s to see the same change in a service's labels.

@@ -11,13 +11,13 @@ from collections.abc import Mapping
 from typing import NamedTuple
 from urllib.parse import parse_qsl, urlencode
 
+from funker.adoption.traefik.instances import has_label
+from funker.adoption.traefik.provider import ApiAccess, ProvidedService, build_document
+from funker.adoption.traefik.running_config import RunningConfig
 from funker.gateway.adopted.clearance import Copy, judge_all, judge_loaded
 from funker.gateway.adopted.directory import Directory, Signer
 from funker.gateway.http.parser import Head
 from funker.protocol.upstreams import CLEARED, IGNORED, Original, Verdict
-from funker.spec.adoption.traefik.instances import has_label
-from funker.spec.adoption.traefik.provider import ApiAccess, ProvidedService, build_document
-from funker.spec.adoption.traefik.running_config import RunningConfig
 
 DOCUMENT_PATH = "/traefik"
 HEALTH_PATH = "/healthz"

@@ -10,6 +10,8 @@ import asyncio
 import json
 from collections.abc import Callable, Iterable, Mapping
 
+from funker.adoption.traefik.provider import ProvidedService
+from funker.adoption.traefik.running_config import RunningConfig
 from funker.client.transport.event_loop import LoopTransport
 from funker.gateway.adopted import provider
 from funker.gateway.adopted.directory import Directory, Signer
@@ -23,8 +25,6 @@ from funker.protocol.errors import CallError, Unauthorized
 from funker.protocol.key_permissions import TRAEFIK
 from funker.protocol.messages import Judged, Provided
 from funker.protocol.upstreams import CLEARED, Verdict
-from funker.spec.adoption.traefik.provider import ProvidedService
-from funker.spec.adoption.traefik.running_config import RunningConfig
 
 #: The number of documents to cache, which is one for each Traefik.
 MAX_CACHED_DOCUMENTS = 64

@@ -8,6 +8,7 @@ import time
 from collections.abc import Mapping
 from typing import Any
 
+from funker.adoption.traefik.loading_page import break_loading_page
 from funker.client.transport.event_loop import MIN_STATUS_INTERVAL_S, LoopTransport
 from funker.gateway.adopted import provider
 from funker.gateway.adopted.clearance import Copy, judge
@@ -35,7 +36,6 @@ from funker.protocol.upstreams import (
     ReportedTraefik,
     Upstream,
 )
-from funker.spec.adoption.traefik.loading_page import break_loading_page
 from funker.telemetry.proxy_stats import STALE_ACCESS
 
 #: How long a request waits for a new gateway's first list of services. It outlasts a failover.

@@ -8,10 +8,10 @@ import math
 import time
 from dataclasses import dataclass, field
 
+from funker.adoption.traefik.provider import API_PATHS
+from funker.adoption.traefik.running_config import RunningConfig
 from funker.gateway.adopted.directory import Signer
 from funker.protocol.upstreams import ReportedTraefik
-from funker.spec.adoption.traefik.provider import API_PATHS
-from funker.spec.adoption.traefik.running_config import RunningConfig
 
 #: Below the 5 s for which Traefik waits for a document.
 READ_TIMEOUT_S = 3.0

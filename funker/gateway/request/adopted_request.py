@@ -7,6 +7,7 @@ request shares a network with the service, and could send it there directly.
 
 from __future__ import annotations
 
+from funker.adoption.traefik.provider import SERVICE_HEADER
 from funker.gateway.http.parser import Head
 from funker.gateway.http.types import Header
 from funker.gateway.request.function_cache import CachedFunction
@@ -14,7 +15,6 @@ from funker.gateway.request.function_request import Request
 from funker.gateway.request.headers import hop_by_hop
 from funker.gateway.request.routes import Target
 from funker.protocol.http_tokens import PROXY_PORT_CREDENTIAL
-from funker.spec.adoption.traefik.provider import SERVICE_HEADER
 
 #: Names the service in the requests that Traefik sends by the gateway's own routes.
 SERVICE_HEADER_NAME = SERVICE_HEADER.lower().encode()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from dataclasses import replace
 
+from funker.adoption.settings import read_adoptions
 from funker.backends.swarm.adopted import owners
 from funker.backends.swarm.adopted.listing import list_swarm
 from funker.backends.swarm.adopted.reader import describe
@@ -13,7 +14,6 @@ from funker.backends.swarm.services.adoption_records import save_ownership
 from funker.backends.swarm.services.ownership import Ownership
 from funker.backends.swarm.services.service_reader import desired_replicas
 from funker.backends.swarm.services.store import SwarmStore
-from funker.spec.adoption.settings import read_adoptions
 
 _LOWERED_LABEL = "funker.count-of"
 

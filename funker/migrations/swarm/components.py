@@ -7,10 +7,10 @@ service is pinned to its node.
 from __future__ import annotations
 
 from funker.backends.swarm.backup.volumes import volume_name
-from funker.backends.swarm.control_plane import component_homes, saved_settings
-from funker.backends.swarm.control_plane.address.homes import Label
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service
+from funker.backends.swarm.install import component_homes, saved_settings
+from funker.backends.swarm.install.address.homes import Label
 from funker.backends.swarm.services import components, node_labels
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.tasks import has_started

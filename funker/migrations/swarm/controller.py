@@ -7,10 +7,10 @@ import os
 from funker.backends.controller_settings import CONTROLLER_SETTINGS, without_defaults
 from funker.backends.errors import MissingResource
 from funker.backends.labelled_store import Item
-from funker.backends.swarm.control_plane import saved_settings
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import ContainerSpec, Node, Service
-from funker.backends.swarm.images import buildx_for
+from funker.backends.swarm.images.function_images import buildx_for
+from funker.backends.swarm.install import saved_settings
 from funker.backends.swarm.services import components
 from funker.backends.swarm.services.components import BUILTIN_REGISTRY
 from funker.backends.swarm.services.function_keys import ROUTER_LABEL

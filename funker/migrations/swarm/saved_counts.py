@@ -10,9 +10,9 @@ import json
 from functools import partial
 
 from funker.backends.saved_count import Reason, SavedCount
-from funker.backends.swarm.control_plane import mtu_change
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import ServiceSpec
+from funker.backends.swarm.install import mtu_change
 from funker.backends.swarm.services.adoption_records import change_ownership
 from funker.backends.swarm.services.components import is_adopted_service, services_by_component
 from funker.backends.swarm.services.function_services import Services

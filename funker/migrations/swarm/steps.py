@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from funker.backends.installation_format import FIRST_FORMAT, FORMAT
-from funker.backends.swarm.control_plane import saved_settings
 from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.install import saved_settings
 from funker.backends.swarm.services.components import services_by_component
 from funker.backends.swarm.services.function_services import Services
 from funker.migrations.migration import Action, Migration, Step

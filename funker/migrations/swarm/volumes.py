@@ -16,14 +16,14 @@ from pydantic import BaseModel, ValidationError
 
 from funker.backends.errors import Removed
 from funker.backends.swarm.backup import selection
-from funker.backends.swarm.control_plane import saved_settings
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Node, ServiceSpec
+from funker.backends.swarm.install import saved_settings
 from funker.backends.swarm.services import node_labels
 from funker.backends.swarm.services.adoption_records import ADOPTIONS
 from funker.backends.swarm.services.components import is_adopted_service
-from funker.backends.swarm.services.exclusion_label import home_constraints, set_home_constraints
 from funker.backends.swarm.services.function_services import Services
+from funker.backends.swarm.services.home_label import home_constraints, set_home_constraints
 from funker.backends.swarm.services.placement import hostname
 from funker.backends.swarm.services.service_reader import (
     desired_replicas,

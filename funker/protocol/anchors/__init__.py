@@ -1,4 +1,4 @@
-"""What the controller asks of the anchors, its agents on each node.
+"""What the controller asks of the anchors, its processes on each node.
 
 operator_token  tells the command line from stack files' functions, which have the same key
 query           sends a QUERY to several anchors at once

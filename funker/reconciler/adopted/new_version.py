@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from funker.adoption.record import AdoptionRecord
 from funker.backends.models import AdoptedService, AdoptedTask, DeployedFunction
-from funker.spec.adoption.record import AdoptionRecord
 
 #: A companion without a health check may refuse connections for this long after it runs.
 COMPANION_START_S = 10.0

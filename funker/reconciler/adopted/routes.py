@@ -8,6 +8,7 @@ import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
+from funker.adoption.service import STACK_IMAGE
 from funker.backends.models import AdoptedService, RoutingTraefik
 from funker.protocol.status import FunctionStatus, RouterStatus
 from funker.protocol.upstreams import (
@@ -18,7 +19,6 @@ from funker.protocol.upstreams import (
     Verdict,
 )
 from funker.reconciler.autoscaling.recommender import Floor
-from funker.spec.adoption.service import STACK_IMAGE
 
 #: A Traefik that has been silent for this many seconds has missed a health check of the gateway.
 FAILOVER_AFTER_S = 4.0

@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
+from funker.adoption.record import UNSEEN_START_S
 from funker.backends.models import AdoptedService, AdoptedTask
 from funker.protocol.upstreams import UNREACHABLE, ProbeResult
-from funker.spec.adoption.record import UNSEEN_START_S
 
 #: A running task whose probe hasn't passed after this long counts as a failed start.
 START_TIMEOUT_S = 120.0

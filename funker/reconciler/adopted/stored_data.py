@@ -11,10 +11,10 @@ import math
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from funker.adoption.cautions import RESTART_ADVICE
+from funker.adoption.labels import DISPOSABLE
 from funker.backends.models import AdoptedService, InspectedContainer, Inspection, InspectionRequest
 from funker.reconciler.adopted.drain import tasks_to_stop
-from funker.spec.adoption.cautions import RESTART_ADVICE
-from funker.spec.adoption.labels import DISPOSABLE
 
 #: After a failed inspection, the containers keep running for this many seconds before the next.
 RETRY_DELAY_S = 60.0

@@ -25,6 +25,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
+from funker.adoption.labels import NEEDS
+from funker.adoption.record import AdoptionRecord
 from funker.backends.models import (
     AdoptedService,
     AdoptedTask,
@@ -51,8 +53,6 @@ from funker.reconciler.adopted.stored_data import ContainerData
 from funker.reconciler.autoscaling.autoscaler import Autoscaler
 from funker.reconciler.autoscaling.recommender import NO_FLOOR, Floor
 from funker.reconciler.commands import ActOnAdopted, Command, LogMessage, SetReplicas
-from funker.spec.adoption.labels import NEEDS
-from funker.spec.adoption.record import AdoptionRecord
 
 #: A service starts without its companions if they aren't running after this many seconds.
 COMPANION_TIMEOUT_S = 300.0
@@ -121,7 +121,9 @@ class _State:
     @property
     def volume_problem(self) -> str:
         """Why its running tasks have to stay, for the sake of their volumes."""
-        return (self.service.wake_obstacle or self.service.unheld) if self.function.running else ""
+        return (
+            (self.service.wake_obstacle or self.service.unguarded) if self.function.running else ""
+        )
 
     @property
     def is_recorded(self) -> bool:

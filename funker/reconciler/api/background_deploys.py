@@ -12,11 +12,11 @@ from contextvars import copy_context
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 
-from funker.backends.deployment import with_replicas
 from funker.backends.errors import BackendError, Overtaken
 from funker.backends.interfaces.combined import DeployBackend
 from funker.backends.models import DeployedFunction
 from funker.backends.operations.manager import Requester, requester
+from funker.backends.policy.deployment import with_replicas
 from funker.deploy.events import Deployed, Event, Failed, Result
 from funker.protocol.errors import FunkerError
 from funker.protocol.key_permissions import FLEET

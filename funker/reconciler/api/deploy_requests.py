@@ -286,7 +286,7 @@ class RmPreview(FleetRequest):
         fleet.require_preview_permission(self.by, self.environment)
         for name, deploy in [*fleet.deploys.latest.items()]:
             if deploy.project == self.environment:
-                with fleet.backend.operations.hold("removal", name):  # ends a running deploy
+                with fleet.backend.operations.lock("removal", name):  # ends a running deploy
                     fleet.deploys.cancel(name)
         functions = deployed_environment.functions_of(self.environment, fleet.backend.deployed())
         functions = {name: spec for name, spec in functions.items() if is_preview(spec.labels)}

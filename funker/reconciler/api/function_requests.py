@@ -165,7 +165,7 @@ class Scale(_FunctionRequest):
         if replicas < function.wanted:
             require_saved(fleet.backend, function.spec, "scaling down")
         is_stop = not replicas and function.spec.scale is None
-        with fleet.backend.operations.hold(
+        with fleet.backend.operations.lock(
             "scaling to zero" if is_stop else "scaling", function.name
         ):
             fleet.backend.scale(function.name, replicas, wait=False)
@@ -245,7 +245,7 @@ class Rm(_FunctionRequest):
         labels = {function.name: function.labels for function in fleet.backend.functions()}
         # Remove the canary too, or it would take the function's place.
         canaries = [canary_of(name)] if CANARY_LABEL in labels.get(canary_of(name), {}) else []
-        with fleet.backend.operations.hold("removal", name):  # also ends a first deploy
+        with fleet.backend.operations.lock("removal", name):  # also ends a first deploy
             for function_name in (*canaries, name):
                 # The function may have existed only as a pending deploy.
                 with contextlib.suppress(FunctionNotFound):

@@ -62,7 +62,7 @@ class RolloutExecutor:
                     _log(stored)
                 return stored
             case RunStep(record):
-                with self._backend.operations.hold("rollout step", record.function):
+                with self._backend.operations.lock("rollout step", record.function):
                     stored = rollout_steps.advance(self._backend, record, self._run_step)
                 if stored is not None and stored.phase != "removing":
                     _log(stored)

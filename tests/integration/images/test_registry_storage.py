@@ -16,7 +16,7 @@ import pytest
 import requests
 
 from funker import packaged
-from funker.backends.swarm.control_plane import compose
+from funker.backends.swarm.install import compose
 from funker.images.plan import LABEL_BASE, TAG_DIGITS
 from funker.images.registry_storage import collector
 from funker.images.registry_storage.__main__ import check

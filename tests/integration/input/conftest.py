@@ -12,7 +12,7 @@ from typing import NamedTuple, NoReturn
 
 import pytest
 
-from funker.backends.local.control_plane import lifecycle
+from funker.backends.local.install import lifecycle
 from funker.cli import fleet_client, main, router_address
 from funker.cli.foreground import group
 from funker.client.transport import direct

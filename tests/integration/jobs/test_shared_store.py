@@ -14,7 +14,7 @@ import pytest
 
 import funker
 from funker.backends.local.backend import Local
-from funker.backends.local.control_plane.controller_process import controller_processes
+from funker.backends.local.install.controller_process import controller_processes
 from funker.backends.local.state import StateDirectory
 from funker.jobs.queue.store import CLAIM_TTL_S, Store
 from tests.integration.jobs.test_jobs import kill_job_service, run_counts, runs_dir

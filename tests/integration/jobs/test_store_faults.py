@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 import funker
-from funker.backends.local.control_plane.controller_process import controller_processes
+from funker.backends.local.install.controller_process import controller_processes
 from funker.client import jobs_api
 from funker.client.jobs import send_jobs_request
 from funker.jobs.queue.store import NewJob, Store

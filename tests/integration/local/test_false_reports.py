@@ -14,7 +14,7 @@ import pytest
 
 from funker.backends import propagation
 from funker.backends.local import agent_api
-from funker.backends.local.control_plane import stalled_processes
+from funker.backends.local.install import stalled_processes
 from funker.cli import main
 from funker.cli.commands.scaling import wake
 from funker.cli.views import function_status

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from funker.backends.local.control_plane import lifecycle
+from funker.backends.local.install import lifecycle
 from funker.deploy.keys import create_key
 from funker.jobs.api.jobs_function import REQUESTS as JOB_REQUESTS
 from funker.jobs.dashboard.dashboard_function import REQUESTS as DASHBOARD_REQUESTS

@@ -39,7 +39,7 @@ def anchor(tmp_path: Path, port: int) -> Iterator[subprocess.Popen[bytes]]:
         "FUNKER_HANDOUTS": str(tmp_path / "one"),
         "FUNKER_KEY_FILE": str(tmp_path / "client"),
     }
-    command = [sys.executable, "-W", "error", "-m", "funker.router.anchor"]
+    command = [sys.executable, "-W", "error", "-m", "funker.anchor"]
     with Popen(command, env={**os.environ, **settings}) as process:
         yield process
         process.terminate()

@@ -24,13 +24,13 @@ from funker.backends.errors import NoController
 from funker.backends.job_stores import StoreReport
 from funker.backends.local import agent_api
 from funker.backends.local.backend import Local
-from funker.backends.local.control_plane import lifecycle, stalled_processes
-from funker.backends.local.control_plane.caddy_process import CaddyProcess
-from funker.backends.local.control_plane.controller_process import controller_processes
-from funker.backends.local.control_plane.job_store import LocalJobStores
+from funker.backends.local.install import lifecycle, stalled_processes
+from funker.backends.local.install.caddy_process import CaddyProcess
+from funker.backends.local.install.controller_process import controller_processes
+from funker.backends.local.install.job_store import LocalJobStores
 from funker.backends.local.state import StateDirectory
 from funker.backends.swarm.backend import Swarm
-from funker.backends.swarm.control_plane import (
+from funker.backends.swarm.install import (
     builtin_registry,
     component_homes,
     compose,
@@ -40,9 +40,9 @@ from funker.backends.swarm.control_plane import (
     saved_settings,
     stack_images,
 )
-from funker.backends.swarm.control_plane.job_store import creation, diagnosis
-from funker.backends.swarm.control_plane.job_store.change import SwarmJobStores
-from funker.backends.swarm.control_plane.up import apply, checks, plan
+from funker.backends.swarm.install.job_store import creation, diagnosis
+from funker.backends.swarm.install.job_store.change import SwarmJobStores
+from funker.backends.swarm.install.up import apply, checks, plan
 from funker.backends.swarm.services import components, log_rotation, placement
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.service_reader import (
@@ -57,8 +57,8 @@ from funker.cli.exit_codes import CHANGES_PENDING, OK
 from funker.images import controller_image, registry
 from funker.images.builder import Image
 from funker.images.runtime import program_version
-from tests.unit.backends.swarm.control_plane.test_secrets import Engine
 from tests.unit.backends.swarm.fake_swarm import NODES
+from tests.unit.backends.swarm.install.test_secrets import Engine
 
 _yaml_load = YAML.load
 #: The environment of each process, and other details of its service, by name.

@@ -8,7 +8,7 @@ import pytest
 
 from funker.backends.controller_settings import CONTROLLER_SETTINGS, SECRETS
 from funker.backends.errors import BackendError
-from funker.backends.swarm.control_plane import backup_service, readiness, saved_settings
+from funker.backends.swarm.install import backup_service, readiness, saved_settings
 from funker.backends.swarm.services import components
 from funker.backends.swarm.services.placement import eligible_nodes
 from funker.backends.swarm.services.service_reader import container_of

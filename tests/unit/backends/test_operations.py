@@ -13,7 +13,7 @@ from funker.backends.labelled_store import OPERATION_LABEL
 from funker.backends.local.state import StateDirectory
 from funker.backends.local.store import FileStore
 from funker.backends.operations import manager
-from funker.backends.operations.held import enter_phase, require_held
+from funker.backends.operations.locks import enter_phase, require_lock
 from funker.backends.operations.manager import Operations, Requester, requester
 from funker.backends.operations.record import KINDS, OperationRecord
 from funker.backends.operations.store import LEASE_S, OperationStore
@@ -30,7 +30,7 @@ def take_at_once(operations, kind, *names):
 
     def take():
         requester.set(Requester("bob", -math.inf))
-        with operations.hold(kind, *names):
+        with operations.lock(kind, *names):
             pass
 
     Context().run(take)
@@ -39,24 +39,24 @@ def take_at_once(operations, kind, *names):
 @pytest.mark.parametrize("kind", KINDS)
 def test_only_urgent_commands_preempt_a_deploy_and_each_side_names_the_other(kind):
     operations = memory_operations()
-    with operations.hold("deploy", "a"):
+    with operations.lock("deploy", "a"):
         enter_phase("a", "preflight")
         take_at_once(operations, kind, "b")
         if kind in ("rollback", "scaling to zero", "removal"):
             take_at_once(operations, kind, "a")
             with pytest.raises(Preempted, match=f"the {kind} by bob has cancelled this deploy"):
-                require_held("a--next")
+                require_lock("a--next")
         else:
             with pytest.raises(Busy, match=r"a is busy with the deploy by .+@.+ \(preflight\)"):
                 take_at_once(operations, kind, "a")
-            require_held("a")
+            require_lock("a")
     assert operations.unfinished() == {}
 
 
 @pytest.mark.parametrize("kind", ["recovery", "automatic restart"])
 def test_the_reconciler_s_repairs_give_way_to_a_deploy(kind):
     operations = memory_operations()
-    with operations.hold(kind, "a"):
+    with operations.lock(kind, "a"):
         take_at_once(operations, "deploy", "a")
         with pytest.raises(Preempted):
             enter_phase("a", "writing")
@@ -68,7 +68,7 @@ def test_commands_with_several_records_neither_overlap_nor_deadlock(tmp_path, mo
     counts = dict.fromkeys("abc", 0)
 
     def increment(names):
-        with operations.hold("deploy", *names):
+        with operations.lock("deploy", *names):
             for name in names:
                 count = counts[name]
                 enter_phase(name, "writing")
@@ -113,9 +113,9 @@ def test_a_holder_renews_its_record_but_does_not_take_it_back(monkeypatch):
     monkeypatch.setattr(manager, "RENEW_INTERVAL_S", 0.01)
     operations = memory_operations()
     store = operations.store
-    with operations.hold("deploy", "a"):
+    with operations.lock("deploy", "a"):
         until(lambda: store.read()["a"].revision > 2)
         until(lambda: store.save(replace(REMOTE, revision=store.read()["a"].revision)))
         with pytest.raises(Overtaken, match="another command has taken over a"):
-            require_held("a")
+            require_lock("a")
     assert store.read()["a"].id == REMOTE.id

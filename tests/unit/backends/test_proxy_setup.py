@@ -7,10 +7,10 @@ from dataclasses import replace
 import pytest
 from ruamel.yaml import YAML
 
+from funker.adoption.service import DataMount, ServiceDescription
+from funker.adoption.traefik.instances import find_traefiks
 from funker.backends.errors import MissingResource, NetworkUnusable
 from funker.backends.proxy_setup import instructions, missing_options, plan_setup
-from funker.spec.adoption.service import DataMount, ServiceDescription
-from funker.spec.adoption.traefik.instances import find_traefiks
 
 POLLS = "--providers.http.endpoint=http://funker_gateway:8082/traefik"
 API = "--api=true"

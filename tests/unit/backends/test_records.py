@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from funker.adoption.record import AdoptionRecord
 from funker.backends.labelled_store import BACKUP_KEY_LABEL, OPERATION_LABEL
 from funker.backends.local.state import StateDirectory
 from funker.backends.local.store import FileStore
@@ -12,7 +13,6 @@ from funker.backends.records import Records, Revisions, model_codec, revision_of
 from funker.backends.store_backend import RESTORE_MARKER, StoreBackend
 from funker.backends.swarm.services.adoption_records import ADOPTIONS
 from funker.backup.restore_state import RestoreMarker
-from funker.spec.adoption.record import AdoptionRecord
 from tests.unit.cli.fake_backend import MemoryStore
 
 VALUE = RestoreMarker(archive="a")

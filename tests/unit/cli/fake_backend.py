@@ -12,8 +12,7 @@ from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Any
 
 from funker import __version__
-from funker.backends import deployment
-from funker.backends.deployment import RolloutPlan, with_replicas
+from funker.adoption.inventory import Inventory
 from funker.backends.errors import BackendError, NoController, NoPolicy
 from funker.backends.installation_format import FORMAT
 from funker.backends.interfaces.connections import Controller, Transport
@@ -27,6 +26,8 @@ from funker.backends.models import (
     SecretChange,
 )
 from funker.backends.operations.manager import Operations
+from funker.backends.policy import deployment
+from funker.backends.policy.deployment import RolloutPlan, with_replicas
 from funker.backends.store_backend import StoreBackend
 from funker.client.call_encoding import encode_value
 from funker.client.transport.base import invoke
@@ -38,7 +39,6 @@ from funker.protocol.status import RouterStatus
 from funker.protocol.values import decode_value
 from funker.spec import FunctionSpec
 from funker.spec.access import Access
-from funker.spec.adoption.inventory import Inventory
 from funker.spec.content import Kind
 from funker.spec.labels import write_policies
 from funker.spec.versions import (

@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
+from funker.adoption.inventory import Inventory, InventoryItem
+from funker.adoption.service import ServiceDescription
 from funker.backends.proxy_setup import ENDPOINT
 from funker.project.stack_files import read_stack_files
-from funker.spec.adoption.inventory import Inventory, InventoryItem
-from funker.spec.adoption.service import ServiceDescription
 from tests.stack_files import WIKI
 
 ADVICE = """\

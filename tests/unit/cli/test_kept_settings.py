@@ -14,7 +14,8 @@ from typing import Any
 import pytest
 
 from funker.backends.labelled_store import VersionStore
-from funker.backends.swarm import image_renewal, runtime_upgrade
+from funker.backends.swarm import runtime_upgrade
+from funker.backends.swarm.images import image_renewal
 from funker.backends.swarm.rollout.service_change import ServiceEdit
 from funker.backends.swarm.services.service_reader import spec_of
 from funker.backends.swarm.services.service_spec import service_spec

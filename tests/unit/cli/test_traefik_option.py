@@ -8,9 +8,9 @@ from dataclasses import replace
 
 import pytest
 
+from funker.adoption.service import ServiceDescription
 from funker.backends.errors import ControllerFailed, DeployFailed
 from funker.cli.exit_codes import CHANGES_PENDING, OK, USAGE
-from funker.spec.adoption.service import ServiceDescription
 
 LINES = (
     "--providers.http.endpoint=http://funker_gateway:8082/traefik",

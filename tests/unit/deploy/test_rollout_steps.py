@@ -211,7 +211,7 @@ def test_a_promotion_that_a_user_has_cancelled_is_not_retried(backend, monkeypat
 def test_no_step_runs_while_a_command_changes_the_function(backend, decide):
     step, executor = RunStep(backend.save_rollout(decide(backend))), RolloutExecutor(backend, None)
     before = images(backend)
-    with backend.operations.hold("deploy", "add"), pytest.raises(Busy, match="the deploy by"):
+    with backend.operations.lock("deploy", "add"), pytest.raises(Busy, match="the deploy by"):
         Context().run(executor.execute, step)
     assert images(backend) == before
     executor.execute(step)

@@ -5,7 +5,7 @@ import tarfile
 
 import pytest
 
-from funker.backends.swarm.volume_images import owned_targets
+from funker.backends.swarm.images.volume_images import owned_targets
 from funker.images.errors import BuildError
 from funker.images.mount_points import Owner, archive_of, owner_of
 from funker.spec import Mount

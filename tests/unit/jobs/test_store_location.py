@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from funker.backends.job_stores import StoreReport
-from funker.backends.local.control_plane.job_store import LocalJobStores
-from funker.backends.local.control_plane.saved_settings import UpOptions
+from funker.backends.local.install.job_store import LocalJobStores
+from funker.backends.local.install.saved_settings import UpOptions
 from funker.backends.local.state import StateDirectory
 from funker.backup.job_snapshot import has_store
 from funker.jobs import server

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from funker.backends.swarm.image_renewal import set_image
+from funker.backends.swarm.images.image_renewal import set_image
 from funker.backends.swarm.services.service_reader import spec_of
 from funker.backends.swarm.services.service_settings import SwarmContext
 from funker.backends.swarm.services.service_spec import service_spec

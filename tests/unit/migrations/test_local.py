@@ -5,8 +5,8 @@ import json
 import pytest
 
 from funker.backends.installation_format import FIRST_FORMAT, FORMAT
-from funker.backends.local.control_plane import saved_settings
 from funker.backends.local.fleet import deployed_function
+from funker.backends.local.install import saved_settings
 from funker.backends.local.state import NotUnderstood, StateDirectory
 from funker.migrations import defaults
 from funker.migrations.local import LocalMigration

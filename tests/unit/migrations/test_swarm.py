@@ -13,8 +13,8 @@ from funker.backends.installation_format import FORMAT, OtherFormat
 from funker.backends.labelled_store import CONTENT_LABEL, DIGEST_LABEL, NUMBER_LABEL, VERSION_LABEL
 from funker.backends.swarm import function_secrets
 from funker.backends.swarm.backend import Swarm
-from funker.backends.swarm.control_plane import saved_settings
 from funker.backends.swarm.fleet import SwarmFleet
+from funker.backends.swarm.install import saved_settings
 from funker.backends.swarm.services import components
 from funker.backends.swarm.services.network import STACK_LABEL
 from funker.backends.swarm.services.service_settings import SwarmContext

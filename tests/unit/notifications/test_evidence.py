@@ -8,7 +8,7 @@ from typing import get_args
 
 import pytest
 
-from funker.backends.swarm.control_plane.job_store import diagnosis
+from funker.backends.swarm.install.job_store import diagnosis
 from funker.notifications.problems import MAX_TEXT_CHARS, Status, observe
 from funker.protocol.conditions import Condition, ControllerKind, causes
 from funker.protocol.status import (

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from funker.adoption.advice import advise
+from funker.adoption.service import DataMount
 from funker.project.stack_files import read_stack_files
 from funker.project.yaml_document import FileError
-from funker.spec.adoption.advice import advise
-from funker.spec.adoption.service import DataMount
 from tests.stack_files import WIKI, stack_of, web
 
 

@@ -15,7 +15,7 @@ ROOT = Path(__file__).parents[3]
 CONNECTION = "funker/protocol/connection.py"
 #: Runs in images of any release, so it can't import `new_context`.
 COPIER = "funker/backends/swarm/copier/channel.py"
-EXEC_AGENT = "funker/backends/swarm/exec_command/agent.py"
+EXEC_RUNNER = "funker/backends/swarm/exec_command/runner.py"
 
 
 def files_with(pattern):
@@ -31,9 +31,9 @@ def files_with(pattern):
 @pytest.mark.parametrize(
     ("pattern", "files"),
     [
-        (r"zmq\.Context[(.]", [COPIER, EXEC_AGENT, CONNECTION]),
+        (r"zmq\.Context[(.]", [COPIER, EXEC_RUNNER, CONNECTION]),
         (r"from zmq import .*Context|zmq\.asyncio|import zmq as", []),
-        (r"(?i)\.(rcvhwm|hwm|set_hwm)\b", [COPIER, EXEC_AGENT, CONNECTION]),
+        (r"(?i)\.(rcvhwm|hwm|set_hwm)\b", [COPIER, EXEC_RUNNER, CONNECTION]),
         (r"zmq\.HEARTBEAT_|\.heartbeat_(ivl|ttl|timeout)\b", []),
         (r"zmq\.ROUTER_HANDOVER|\.router_handover", ["funker/router/sockets.py"]),
     ],

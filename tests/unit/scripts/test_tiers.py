@@ -67,7 +67,7 @@ def test_tools_are_installed_only_for_the_tests_that_use_them(target, needs_cadd
     [
         ("funker/router/server.py", "integration/router/test_server.py", "swarm/test_builder.py"),
         ("funker/router/server.py", "simulation/test_router.py", "unit/cli/test_main.py"),
-        ("funker/spec/adoption/labels.py", "swarm/test_adopted.py", "swarm/test_builder.py"),
+        ("funker/adoption/labels.py", "swarm/test_adopted.py", "swarm/test_builder.py"),
         (
             "funker/gateway/api/openfaas.py",
             "integration/local/test_openfaas.py",

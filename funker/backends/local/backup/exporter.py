@@ -15,7 +15,7 @@ from funker.backends.errors import NoController
 from funker.backends.labelled_store import VERSION_LABEL
 from funker.backends.local.backup import files, volumes
 from funker.backends.local.builder.snapshot import referenced_snapshots
-from funker.backends.local.control_plane import saved_settings
+from funker.backends.local.install import saved_settings
 from funker.backends.local.state import StateDirectory
 from funker.backends.local.store import FileStore
 from funker.backends.store_backend import JOBS_GIVEN_UP, RESTORE_MARKER, stored_keys

@@ -19,7 +19,7 @@ from funker.backends.errors import NoController
 from funker.backends.installation_format import FIRST_FORMAT
 from funker.backends.local import agent_api
 from funker.backends.local.backup import files, volumes
-from funker.backends.local.control_plane import saved_settings
+from funker.backends.local.install import saved_settings
 from funker.backends.local.process import remove_tree
 from funker.backends.local.state import StateDirectory
 from funker.backends.local.store import FileStore

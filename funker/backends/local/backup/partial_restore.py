@@ -9,9 +9,9 @@ from dataclasses import replace
 from funker.backends.errors import BackendError, Unsupported
 from funker.backends.local import rollout
 from funker.backends.local.backup import files, importer, volumes
-from funker.backends.local.control_plane import lifecycle, saved_settings
+from funker.backends.local.install import lifecycle, saved_settings
 from funker.backends.local.state import StateDirectory
-from funker.backends.operations.held import enter_phase
+from funker.backends.operations.locks import enter_phase
 from funker.backends.operations.manager import Operations
 from funker.backup.errors import BackupError
 from funker.backup.reader import Archive
@@ -35,7 +35,7 @@ def restore_volumes(
         return {user for name in names if name in known for user in known[name].users}
 
     state.create()
-    with state.translate_errors(), operations.hold_all("restore of a volume", users):
+    with state.translate_errors(), operations.lock_all("restore of a volume", users):
         volumes.require_space(state, saved)
         stopped = sorted(users())
         try:

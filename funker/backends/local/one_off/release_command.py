@@ -20,7 +20,7 @@ from funker.backends.local import function_secrets, logs
 from funker.backends.local.builder import runtime_files, snapshot, volumes
 from funker.backends.local.process import describe_exit, kill_tree, remove_tree
 from funker.backends.local.state import StateDirectory
-from funker.backends.operations.held import require_held
+from funker.backends.operations.locks import require_lock
 from funker.progress_log import report_progress, report_warning
 from funker.spec import FunctionSpec
 from funker.spec.canary import main_function
@@ -40,7 +40,7 @@ def run_release_command(state: StateDirectory, spec: FunctionSpec) -> None:
     """Run the spec's release command, and report its output. Raises `ReleaseCommandFailed`."""
     function = main_function(spec.name, spec.labels)
     scratch = state.releases / function
-    require_held(spec.name)
+    require_lock(spec.name)
     with state.translate_errors():
         state.releases.mkdir(mode=0o700, exist_ok=True)
         path = state.releases / f"{function}.lock"
@@ -48,7 +48,7 @@ def run_release_command(state: StateDirectory, spec: FunctionSpec) -> None:
         lock = path.open("w")
     with lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        require_held(spec.name)  # from here on, a command that preempts this one sees the lock
+        require_lock(spec.name)  # from here on, a command that preempts this one sees the lock
         command = shlex.join(spec.release_command_arguments)
         report_progress(f"{function}: running the release command: {command}")
         remove_tree(scratch)
@@ -135,7 +135,7 @@ def _wait(
     with output_path.open("rb") as output:
         while True:
             status = process.poll()
-            require_held(name)
+            require_lock(name)
             if data := output.read():
                 report(data)
             if status is not None or time.monotonic() > deadline:

@@ -28,9 +28,9 @@ import docker.errors
 import requests
 import urllib3
 
+from funker.adoption.images import MEMORY_FILE_SYSTEMS
 from funker.backends.swarm.adopted import container_data
 from funker.backends.swarm.adopted.container_data import Change, ContainerDetails, FileStatus
-from funker.spec.adoption.images import MEMORY_FILE_SYSTEMS
 
 #: The time limit for one container. A changed path may take a request to the engine.
 TIMEOUT_S = 30.0

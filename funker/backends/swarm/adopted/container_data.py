@@ -9,7 +9,8 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-from funker.spec.adoption.images import TRANSIENT_PATHS, may_hold_data, memory_store
+from funker.adoption.images import may_hold_data, memory_store
+from funker.spec.disposable import TRANSIENT_PATHS
 
 #: Nothing in or below a directory with such a name is data.
 TRANSIENT_NAMES = frozenset({"__pycache__"})

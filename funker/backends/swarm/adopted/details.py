@@ -9,13 +9,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import asdict
 
+from funker.adoption.labels import own_labels
+from funker.adoption.settings import WebSettings
 from funker.backends.models import DeployedFunction
 from funker.backends.swarm.adopted.reader import SwarmLayout
 from funker.backends.swarm.engine.objects import Service, Task
 from funker.backends.swarm.services.service_reader import labels_of
 from funker.backends.swarm.services.service_status import common_details, service_settings
-from funker.spec.adoption.labels import own_labels
-from funker.spec.adoption.settings import WebSettings
 
 
 def adopted_details(

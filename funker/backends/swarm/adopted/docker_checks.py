@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
+from funker.adoption.docker_check import DockerCheck
 from funker.backends.swarm.engine.objects import ImageConfig, Node, Service
 from funker.backends.swarm.services.placement import engine_version
 from funker.backends.swarm.services.service_reader import container_of, variables_of
-from funker.spec.adoption.docker_check import DockerCheck
 
 
 def docker_check(service: Service, image: ImageConfig, nodes: Sequence[Node] = ()) -> DockerCheck:

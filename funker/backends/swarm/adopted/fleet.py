@@ -13,6 +13,11 @@ import time
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field, replace
 
+from funker.adoption.labels import ADOPTING_LABELS
+from funker.adoption.record import AdoptionRecord
+from funker.adoption.service import ServiceDescription
+from funker.adoption.settings import Adoption, read_adoptions
+from funker.adoption.traefik.instances import Traefik, find_traefiks
 from funker.backends.errors import BackendError, Removed
 from funker.backends.models import (
     AdoptedAction,
@@ -46,11 +51,6 @@ from funker.backends.swarm.services.service_reader import desired_replicas, labe
 from funker.backends.swarm.services.store import SwarmStore
 from funker.backends.swarm.volumes.keeper import UNCHECKED, Keeper, needs_keeper
 from funker.protocol.upstreams import HealthCheck, ReportedTraefik
-from funker.spec.adoption.labels import ADOPTING_LABELS
-from funker.spec.adoption.record import AdoptionRecord
-from funker.spec.adoption.service import ServiceDescription
-from funker.spec.adoption.settings import Adoption, read_adoptions
-from funker.spec.adoption.traefik.instances import Traefik, find_traefiks
 
 #: Interval for the tasks of a service that is changing. It adds to the time of a wake-up.
 FAST_POLL_INTERVAL_S = 0.1
@@ -336,7 +336,7 @@ class AdoptedFleet:
         function = observed.function
         assert function is not None and function.adopted is not None  # noqa: PT018
         unchecked = UNCHECKED if needs_keeper(observed.service["Spec"]) else None
-        unheld = self._keeper.unheld.get(function.name, unchecked)
+        unguarded = self._keeper.unguarded.get(function.name, unchecked)
         setups = observed.setups_by_traefik
         adopted = replace(
             function.adopted,
@@ -345,7 +345,7 @@ class AdoptedFleet:
             wake_obstacle=function.adopted.wake_obstacle
             or self._keeper.wake_problem(observed.service["Spec"]),
             owner_error=self._owner_errors.get(function.name, ""),
-            unheld=unheld.message if unheld else "",
+            unguarded=unguarded.message if unguarded else "",
             traefik_setup=observed.traefik_setup,
             has_hidden_selection=observed.has_hidden_selection,
             traefiks=tuple(

@@ -11,6 +11,9 @@ import contextlib
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 
+from funker.adoption.dependencies import all_needs
+from funker.adoption.settings import Adoption, read_adoptions
+from funker.adoption.traefik.instances import is_traefik
 from funker.backends.errors import BackendError
 from funker.backends.proxy_setup import UPSTREAM
 from funker.backends.swarm.adopted.leaving import HAND_BACK_LABEL, START_TIMEOUT_S, owner_s_count
@@ -27,9 +30,6 @@ from funker.backends.swarm.services.tasks import TERMINAL_STATES, is_running, st
 from funker.progress_log import report_progress, report_warning
 from funker.protocol.errors import FunkerError
 from funker.protocol.status import RouterStatus
-from funker.spec.adoption.dependencies import all_needs
-from funker.spec.adoption.settings import Adoption, read_adoptions
-from funker.spec.adoption.traefik.instances import is_traefik
 
 #: Timeout for the controller to wake all services and withdraw their routes.
 HAND_BACK_TIMEOUT_S = START_TIMEOUT_S + 30.0

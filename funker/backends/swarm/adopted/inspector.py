@@ -23,11 +23,11 @@ from funker.backends.swarm.adopted import container_check
 from funker.backends.swarm.adopted.container_check import MAX_PATHS, Check, Findings
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Node
+from funker.backends.swarm.images import node_jobs
+from funker.backends.swarm.images.error_log import ErrorLog
 from funker.backends.swarm.services import components
 from funker.backends.swarm.services.placement import hostname, node_state
 from funker.backends.swarm.services.service_reader import container_of
-from funker.backends.swarm.storage import node_jobs
-from funker.backends.swarm.storage.error_log import ErrorLog
 from funker.protocol.errors import FunkerError
 
 log = logging.getLogger(__name__)

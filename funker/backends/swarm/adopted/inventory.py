@@ -6,6 +6,9 @@ from collections.abc import Collection
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import PurePosixPath
 
+from funker.adoption.inventory import Inventory, InventoryItem, selects_node
+from funker.adoption.labels import read_labels
+from funker.adoption.record import UNSEEN_START_S, AdoptionRecord
 from funker.backends.swarm.adopted import container_check
 from funker.backends.swarm.adopted.docker_checks import docker_check
 from funker.backends.swarm.adopted.listing import list_swarm, list_tasks
@@ -25,9 +28,6 @@ from funker.backends.swarm.services.service_reader import (
 )
 from funker.backends.swarm.services.store import SwarmStore
 from funker.backends.swarm.services.tasks import state_of
-from funker.spec.adoption.inventory import Inventory, InventoryItem, selects_node
-from funker.spec.adoption.labels import read_labels
-from funker.spec.adoption.record import UNSEEN_START_S, AdoptionRecord
 
 #: The containers that are searched for written files at a time.
 MAX_CONCURRENT_CHECKS = 4

@@ -11,11 +11,11 @@ import math
 from collections.abc import Collection, Container, Mapping
 from dataclasses import dataclass, field, replace
 
+from funker.adoption.labels import ENABLE, is_enabled, own_labels
+from funker.adoption.service import ServiceDescription
 from funker.backends.models import DeployedFunction
 from funker.backends.swarm.engine.objects import Service
 from funker.protocol.upstreams import PROVIDER_TIMEOUT_S, TRAEFIK_DISCOVERY_S
-from funker.spec.adoption.labels import ENABLE, is_enabled, own_labels
-from funker.spec.adoption.service import ServiceDescription
 
 #: A label of the gateway's service. While it is set, all services count as no longer adopted.
 HAND_BACK_LABEL = "funker.release-adopted"

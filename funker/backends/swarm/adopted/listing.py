@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 from typing import NamedTuple
 
+from funker.adoption.settings import is_adopted, read_adoptions
 from funker.backends.models import DeployedFunction
 from funker.backends.swarm.adopted.reader import SwarmLayout, adopted_function, describe
 from funker.backends.swarm.engine.client import Engine
@@ -16,7 +17,6 @@ from funker.backends.swarm.services.service_reader import networks_of
 from funker.backends.swarm.services.tasks import mark_orphaned
 from funker.backends.swarm.volumes import store as volume_store
 from funker.backends.swarm.volumes.rule import Homes, local_mounts
-from funker.spec.adoption.settings import is_adopted, read_adoptions
 
 
 class SwarmListing(NamedTuple):

@@ -6,6 +6,10 @@ import posixpath
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
+from funker.adoption.finding import Finding
+from funker.adoption.labels import STICKY, without_adoption
+from funker.adoption.service import DataMount, ServiceDescription
+from funker.adoption.settings import Adoption
 from funker.backends.models import AdoptedService, AdoptedTask, DeployedFunction
 from funker.backends.swarm.adopted.versions import is_current, read_version, template_hash
 from funker.backends.swarm.engine.objects import (
@@ -44,10 +48,6 @@ from funker.backends.swarm.services.tasks import (
 )
 from funker.backends.swarm.volumes.rule import AdoptedPlacement, Homes
 from funker.protocol.conditions import causes
-from funker.spec.adoption.finding import Finding
-from funker.spec.adoption.labels import STICKY, without_adoption
-from funker.spec.adoption.service import DataMount, ServiceDescription
-from funker.spec.adoption.settings import Adoption
 from funker.spec.function import FunctionSettings
 from funker.spec.labels import PORT_LABEL
 from funker.spec.policies.call_policy import CallPolicy

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 
+from funker.adoption.traefik.instances import Traefik
 from funker.backends.proxy_setup import missing_options
 from funker.backends.swarm.adopted.reader import SwarmLayout
 from funker.backends.swarm.engine.objects import Task
 from funker.backends.swarm.services.tasks import TERMINAL_STATES, addresses_of, state_of
 from funker.protocol.upstreams import ReportedTraefik
-from funker.spec.adoption.traefik.instances import Traefik
 
 
 def reported_traefik(

@@ -15,12 +15,12 @@ from funker.backends.labelled_store import HOLD_LABEL, OPERATION_LABEL, ROLLOUT_
 from funker.backends.store_backend import RESTORE_MARKER, stored_keys
 from funker.backends.swarm.backup import image_files, selection, swarm_state
 from funker.backends.swarm.backup.swarm_state import SwarmState
-from funker.backends.swarm.control_plane import gateway_changes, saved_settings, secrets
-from funker.backends.swarm.control_plane.up import kept_image
 from funker.backends.swarm.copier import program
 from funker.backends.swarm.copier.client import Copier, File
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Node, Service
+from funker.backends.swarm.install import gateway_changes, saved_settings, secrets
+from funker.backends.swarm.install.up import kept_image
 from funker.backends.swarm.services import components
 from funker.backends.swarm.services.adoption_records import ADOPTIONS, OWNERSHIPS
 from funker.backends.swarm.services.availability import require_active

@@ -19,12 +19,12 @@ from funker.backends.store_backend import RESTORE_MARKER, stored_keys
 from funker.backends.swarm.backup import image_files, swarm_state, volumes
 from funker.backends.swarm.backup.relocation import Relocation
 from funker.backends.swarm.backup.swarm_state import SwarmState
-from funker.backends.swarm.control_plane import builtin_registry, component_homes, saved_settings
-from funker.backends.swarm.control_plane.stack_images import ImageProvider
-from funker.backends.swarm.control_plane.up import kept_image
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Network, Node, ServiceSpec
-from funker.backends.swarm.image_renewal import renew_archived
+from funker.backends.swarm.images.image_renewal import renew_archived
+from funker.backends.swarm.install import builtin_registry, component_homes, saved_settings
+from funker.backends.swarm.install.stack_images import ImageProvider
+from funker.backends.swarm.install.up import kept_image
 from funker.backends.swarm.services import components, node_images
 from funker.backends.swarm.services.availability import require_active
 from funker.backends.swarm.services.network import (

@@ -16,7 +16,7 @@ from typing import Any, cast
 from funker.backends.labelled_store import ALERTS_LABEL
 from funker.backends.swarm.backup.swarm_state import SwarmState, is_version
 from funker.backends.swarm.engine.objects import Node, ServiceSpec, TaskTemplate
-from funker.backends.swarm.services.exclusion_label import home_constraints, set_home_constraints
+from funker.backends.swarm.services.home_label import home_constraints, set_home_constraints
 from funker.backends.swarm.services.network import DEFAULT_MTU
 from funker.backends.swarm.services.placement import eligible_nodes, hostname
 from funker.backends.swarm.services.service_reader import constraints_of, desired_replicas

@@ -6,12 +6,12 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from funker.backends.swarm.engine.objects import MountSpec, Node, Service, Task
-from funker.backends.swarm.services.components import HOLDER_LABEL, component_of, is_adopted_service
+from funker.backends.swarm.services.components import GUARD_LABEL, component_of, is_adopted_service
 from funker.backends.swarm.services.network import STACK
 from funker.backends.swarm.services.placement import hostname, node_state
 from funker.backends.swarm.services.service_reader import is_function, labels_of, stack_of
 from funker.backends.swarm.services.tasks import has_started, is_running
-from funker.backends.swarm.volumes import holder
+from funker.backends.swarm.volumes import guard
 from funker.backends.swarm.volumes.driver import Driver
 from funker.backends.swarm.volumes.rule import Homes, governed_mounts, local_mounts
 from funker.spec import backup_label
@@ -42,11 +42,11 @@ def data_of(services: Sequence[Service]) -> list[Data]:
         if component_of(service) or (stack_of(service) == STACK and not is_function(service)):
             continue
         for source, mount in local_mounts(service["Spec"]).items():
-            if not (Driver.of_mount(mount).is_in_memory or HOLDER_LABEL in labels_of(service)):
+            if not (Driver.of_mount(mount).is_in_memory or GUARD_LABEL in labels_of(service)):
                 mounted.setdefault(source, []).append((service, mount))
     found = []
     for source, uses in sorted(mounted.items()):
-        is_included = any(_includes(*use) for use in uses) and not holder.is_template(source)
+        is_included = any(_includes(*use) for use in uses) and not guard.is_template(source)
         # Other services mount many paths of the host only to read them.
         if is_included or any(
             is_function(user) or not mount.get("ReadOnly") for user, mount in uses
@@ -103,7 +103,7 @@ def _is_at_home(source: str, user: Service, tasks: Sequence[Task]) -> bool:
 
 
 def _latest(data: Data, tasks: Sequence[Task]) -> str:
-    """Return the ID of the node whose task has mounted it last. A holder's counts least."""
+    """Return the ID of the node whose task has mounted it last. A guard's counts least."""
     user_ids = {user["ID"] for user in data.users}
     names = {user["ID"]: user["Spec"]["Name"] for user in data.users}
     mounting = [

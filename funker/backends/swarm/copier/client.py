@@ -39,7 +39,7 @@ from funker.backends.swarm.services.tasks import (
     is_wanted,
     state_of,
 )
-from funker.backends.swarm.volumes import holder
+from funker.backends.swarm.volumes import guard
 from funker.backends.swarm.volumes.record import key_of
 from funker.backends.swarm.volumes.store import MOVE_LABEL
 from funker.backends.swarm.volumes.survey import run_job
@@ -112,7 +112,7 @@ class Copier:
 
     def measure(self, mounts: Sequence[MountSpec], node: Node) -> Usage:
         """Creates the volumes if the node lacks them."""
-        container = self._container([*map(holder.mounted, mounts)], "", "measure")
+        container = self._container([*map(guard.mounted, mounts)], "", "measure")
         output = run_job(self._engine, container, [node]).get(node["ID"])
         if not (output and output.last_line.startswith("{")):
             reason = (output and (output.last_line or output.error)) or "it doesn't respond"
@@ -129,9 +129,9 @@ class Copier:
         """Replace the destination's files with the origin's, and verify the copy."""
         names = ", ".join(mount["Source"] for mount in mounts)
         report_progress(f"copying {names} to {hostname(destination)}")
-        writable = [holder.mounted(mount, read_only=False) for mount in mounts]
+        writable = [guard.mounted(mount, read_only=False) for mount in mounts]
         receiver, key = self._receiver(destination, "unpack", writable)
-        container = self._container([*map(holder.mounted, mounts)], key, "pack", receiver.address)
+        container = self._container([*map(guard.mounted, mounts)], key, "pack", receiver.address)
         sender = self._start("pack", origin, container)
         is_verifying = False
         while True:
@@ -153,7 +153,7 @@ class Copier:
 
     def install(self, mount: MountSpec, node: Node, stream: Iterable[bytes], *, kept: str) -> None:
         """Replace a volume's files with a stream's. The volume `kept` gets any present ones."""
-        mounts = [holder.mounted(mount, read_only=False)]
+        mounts = [guard.mounted(mount, read_only=False)]
         if kept:
             mounts.append({"Type": "volume", "Source": kept, "Target": str(program.KEPT)})
         receiver, key = self._receiver(node, "install", mounts)
@@ -170,12 +170,12 @@ class Copier:
 
     def snapshot(self, mount: MountSpec, node: Node) -> Generator[bytes]:
         """Yield the stream of a volume, as it was at one instant."""
-        return self._fetch(holder.mounted(mount), node, "save", mount["Source"])
+        return self._fetch(guard.mounted(mount), node, "save", mount["Source"])
 
     def files(self, component: str, mount: MountSpec, node: Node) -> Generator[File]:
         """Yield the files in the volume of a component of the controller."""
         # The copy of the job store is made in its volume.
-        mounted = holder.mounted(mount, read_only=component != "jobs")
+        mounted = guard.mounted(mount, read_only=component != "jobs")
         return _untar(self._fetch(mounted, node, "tar", component))
 
     def secrets(self, ids_by_name: Mapping[str, str]) -> Generator[File]:

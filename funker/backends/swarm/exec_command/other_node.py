@@ -1,4 +1,4 @@
-"""Runs a command on another node, whose containers the engine can't reach. See `agent`."""
+"""Runs a command on another node, whose containers the engine can't reach. See `runner`."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ from funker.backends.errors import BackendError
 from funker.backends.models import OneOffCommand
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service, Task
-from funker.backends.swarm.exec_command import agent
-from funker.backends.swarm.exec_command.agent import Channel, in_thread
+from funker.backends.swarm.exec_command import runner
+from funker.backends.swarm.exec_command.runner import Channel, in_thread
 from funker.backends.swarm.exec_command.streams import raw_terminal
 from funker.backends.swarm.exec_command.task import (
     StartFailed,
@@ -42,28 +42,28 @@ while read -r word python _; do
 done < {REPLICA_LAUNCHER}
 exit {_NOT_FOUND_STATUS}
 """
-_PROGRAM = ["-c", inspect.getsource(agent)]
+_PROGRAM = ["-c", inspect.getsource(runner)]
 
 
 def run(engine: Engine, function: Service, command: OneOffCommand, own_id: str) -> int:
     network_id = relay_network(function, engine.api.networks())
     public_key, secret_key = (key.decode() for key in zmq.curve_keypair())
-    with _agent(engine, function, public_key, own_id) as (task, python, (port, setting)):
+    with _runner(engine, function, public_key, own_id) as (task, python, (port, setting)):
         is_supported = setting == SECRET_SUPPORT
         command = through_runtime(command, function, python, is_supported=is_supported)
         endpoint = f"tcp://{_address(task, network_id)}:{port}"
         arguments = ["python3", "-I", *_PROGRAM, "bridge", endpoint]
-        bridge = start_on_network(engine, function, arguments, {agent.KEY_VARIABLE: secret_key})
+        bridge = start_on_network(engine, function, arguments, {runner.KEY_VARIABLE: secret_key})
         with contextlib.closing(bridge):
-            chunks = (data for stream, data in bridge.blocks() if stream == agent.STDOUT)
+            chunks = (data for stream, data in bridge.blocks() if stream == runner.STDOUT)
             return _execute(Channel(chunks, bridge.write), command)
 
 
 @contextlib.contextmanager
-def _agent(
+def _runner(
     engine: Engine, function: Service, public_key: str, own_id: str
 ) -> Iterator[tuple[Task, list[str], list[str]]]:
-    """Start the agent, and yield its task, its Python, and the values in its log line.
+    """Start the runner, and yield its task, its Python, and the values in its log line.
 
     This engine may not have the image, so each place where an image can have Python is tried.
     """
@@ -71,7 +71,7 @@ def _agent(
     if (config := image_config(engine, function["Spec"])) and not has_relocatable_runtime(config):
         pythons.remove(RELOCATABLE_PYTHON)
     for python in pythons:
-        arguments = [*python, *_PROGRAM, "agent", public_key]
+        arguments = [*python, *_PROGRAM, "runner", public_key]
         spec = service_spec(function, arguments, f"node.id!={own_id}")
         with running(engine, spec, wait=True) as service:
             try:
@@ -93,7 +93,7 @@ def _log(engine: Engine, service: Service) -> list[str]:
 
 def _announcement(engine: Engine, service: Service) -> list[str]:
     lines = map(str.split, _log(engine, service))
-    return next((words[1:] for words in lines if words[:1] == [agent.LISTENING]), [])
+    return next((words[1:] for words in lines if words[:1] == [runner.LISTENING]), [])
 
 
 def _address(task: Task, network_id: str) -> str:
@@ -113,7 +113,7 @@ def _execute(channel: Channel, command: OneOffCommand) -> int:
         "stop_signal": command.stop_signal,
         "stop_timeout_s": DEFAULT_STOP_TIMEOUT_S,
     }
-    channel.send(agent.START, json.dumps(request).encode())
+    channel.send(runner.START, json.dumps(request).encode())
     status: Future[int] = Future()
 
     def receive() -> None:
@@ -123,7 +123,7 @@ def _execute(channel: Channel, command: OneOffCommand) -> int:
             status.set_exception(error)
 
     def resize(size: os.terminal_size) -> None:
-        in_thread(channel.send, agent.RESIZE, json.dumps(size).encode())
+        in_thread(channel.send, runner.RESIZE, json.dumps(size).encode())
 
     with raw_terminal(resize) if command.has_terminal else contextlib.nullcontext():
         in_thread(_copy_input, channel)
@@ -133,25 +133,25 @@ def _execute(channel: Channel, command: OneOffCommand) -> int:
         except BrokenPipeError:  # as in `funker exec ... | head`
             return 128 + signal.SIGPIPE
         except KeyboardInterrupt:
-            channel.send(agent.STOP)
+            channel.send(runner.STOP)
             status.exception()  # waits for the command's last output
             raise
 
 
 def _copy_input(channel: Channel) -> None:
     with contextlib.suppress(OSError):  # stdin is closed
-        while data := os.read(0, agent.CHUNK_BYTES):
-            channel.send_chunk(agent.STDIN, data)
-    channel.send(agent.STDIN)
+        while data := os.read(0, runner.CHUNK_BYTES):
+            channel.send_chunk(runner.STDIN, data)
+    channel.send(runner.STDIN)
 
 
 def _copy_output(channel: Channel) -> int:
     for kind, data in channel.frames():
-        if kind == agent.EXIT:
+        if kind == runner.EXIT:
             return data[0]
         # Unbuffered, because Python aborts if a thread holds the lock of `sys.stdout` at its exit.
-        agent.write_all(kind, data)
-        channel.send(agent.ACK)
+        runner.write_all(kind, data)
+        channel.send(runner.ACK)
     raise BackendError(
         "lost the connection to the command's node, so its result is unknown, and its output may "
         "be incomplete",

@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from funker.backends.errors import ImageMissing, NoNodeFits
 from funker.backends.models import OneOffCommand
-from funker.backends.swarm import images
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service
 from funker.backends.swarm.exec_command import other_node, own_node
+from funker.backends.swarm.images import function_images
 from funker.backends.swarm.services import placement
 from funker.backends.swarm.services.availability import require_undrained
 from funker.backends.swarm.services.service_reader import container_of
@@ -32,7 +32,7 @@ def run(engine: Engine, function: Service, command: OneOffCommand) -> int:
     eligible = {node["ID"] for node in placement.eligible_nodes(template, nodes)}
     if own_id in eligible:
         try:
-            config = images.config_of(engine, container_of(function)["Image"])
+            config = function_images.config_of(engine, container_of(function)["Image"])
         except ImageMissing:
             if eligible == {own_id}:
                 raise

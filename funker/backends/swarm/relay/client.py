@@ -1,6 +1,6 @@
 """Sends calls into the overlay network from outside, over the stdin and stdout of a relay process.
 
-The relay (`funker.rpc.relay`) runs in the anchor (the controller's agent on each node), or else in
+The relay (`funker.rpc.relay`) runs in the anchor, the controller's process on each node, or else in
 its own container on the functions' network. The wire protocol travels over an attached stream of
 the Docker API, so no port is published, and calls work wherever the Docker API is reachable. The
 relay exits when the stream closes.

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from funker.backends.errors import ChangedOutside, Removed
-from funker.backends.operations.held import require_held
+from funker.backends.operations.locks import require_lock
 from funker.backends.swarm.engine.objects import Service
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.saved_counts import resumed_spec
@@ -21,7 +21,7 @@ def reread(services: Services, known: Service) -> Service:
     """Return the latest service. Raises `Overtaken` unless this command may still change it."""
     name = known["Spec"]["Name"]
     latest = services.named(name)
-    require_held(name)
+    require_lock(name)
     if latest is None:
         raise Removed(name)
     require_unchanged(known, latest)

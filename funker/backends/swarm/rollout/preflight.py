@@ -24,7 +24,8 @@ from funker.backends.errors import (
     Unverified,
     UrlCheckFailed,
 )
-from funker.backends.operations.held import require_held
+from funker.backends.operations.locks import require_lock
+from funker.backends.policy.url_check import UrlCheck
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service, ServiceSpec, Task
 from funker.backends.swarm.pull_watch import PullWatch
@@ -42,7 +43,6 @@ from funker.backends.swarm.services.service_reader import (
 from funker.backends.swarm.services.service_spec import NO_HEALTH_CHECK
 from funker.backends.swarm.services.tasks import PROGRESS_TIMEOUT_S, TaskWatch
 from funker.backends.swarm.temporary_service import PREFLIGHT_LABEL, running
-from funker.backends.url_check import UrlCheck
 from funker.progress_log import report_progress
 from funker.protocol.messages import Pong
 from funker.spec.parse.values import MAX_NAME_CHARS
@@ -82,7 +82,7 @@ def run_preflight(
         pulls = PullWatch(engine, name)
 
         def fetch() -> list[Task]:
-            require_held(name)
+            require_lock(name)
             with contextlib.suppress(Removed):
                 tasks = Services(engine).tasks(service)
                 pulls.observe(tasks)

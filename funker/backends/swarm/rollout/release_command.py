@@ -27,7 +27,7 @@ from funker.backends.errors import (
     ReleaseCommandFailed,
     Removed,
 )
-from funker.backends.operations.held import require_held
+from funker.backends.operations.locks import require_lock
 from funker.backends.operations.manager import ReleaseState
 from funker.backends.swarm.adopted.container_data import DELETED
 from funker.backends.swarm.engine.client import Engine
@@ -96,10 +96,13 @@ def run_release_command(engine: Engine, desired_spec: ServiceSpec, arguments: li
 
 def _release_spec(engine: Engine, desired_spec: ServiceSpec, arguments: list[str]) -> ServiceSpec:
     """If the function has secrets, its runtime runs the command, and masks them in the output."""
-    from funker.backends.swarm import images  # imports the builder, which most deploys don't need
+    # It imports the builder, which most deploys don't need.
+    from funker.backends.swarm.images import function_images
 
     image = desired_spec["TaskTemplate"]["ContainerSpec"]["Image"]
-    entrypoint = images.exec_entrypoint(engine, image) if _has_secrets(desired_spec) else None
+    entrypoint = (
+        function_images.exec_entrypoint(engine, image) if _has_secrets(desired_spec) else None
+    )
     is_masked = bool(entrypoint or secret_variable_names(desired_spec))
     spec = one_off_spec(desired_spec, arguments, is_masked=is_masked)
     if entrypoint:
@@ -182,7 +185,7 @@ def _wait(engine: Engine, service: Service, output: _Output) -> Task | None:
     watch = TaskWatch(function, service["Spec"]["TaskTemplate"], desired=1)
     deadline = unix_time(service["CreatedAt"]) + RELEASE_COMMAND_TIMEOUT_S
     while True:
-        require_held(function)
+        require_lock(function)
         tasks = Services(engine).tasks(service)
         output.report_new_lines()
         if ended := [task for task in tasks if state_of(task) in TERMINAL_STATES]:

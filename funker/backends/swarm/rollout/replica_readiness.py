@@ -19,7 +19,8 @@ from funker.backends.errors import (
     Overtaken,
     Unverified,
 )
-from funker.backends.operations.held import require_held
+from funker.backends.operations.locks import require_lock
+from funker.backends.policy.url_check import UrlCheck
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service, Task
 from funker.backends.swarm.relay.process import open_relay
@@ -37,7 +38,6 @@ from funker.backends.swarm.services.tasks import (
     TaskWatch,
     state_of,
 )
-from funker.backends.url_check import UrlCheck
 from funker.progress_log import report_progress
 from funker.protocol.errors import CallError
 from funker.protocol.messages import Pong
@@ -229,7 +229,7 @@ def _wait_for_handler(
     timeout_s = _FIRST_PONG_TIMEOUT_S
     is_slow = False
     while watch.desired:
-        require_held(watch.name)
+        require_lock(watch.name)
         pong = ping()
         # The first ping also waits for the relay to start, which takes seconds on a busy node.
         started = min(started, time.monotonic())

@@ -11,8 +11,9 @@ import copy
 import functools
 from collections.abc import Callable
 
-from funker.backends import restarts
 from funker.backends.errors import BackendError, ChangedOutside, NoNodeFits
+from funker.backends.policy import restarts
+from funker.backends.policy.url_check import CheckedBackend, UrlCheck
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service, ServiceSpec, Task
 from funker.backends.swarm.rollout import stop_first
@@ -33,7 +34,6 @@ from funker.backends.swarm.services.service_spec import specs_equal
 from funker.backends.swarm.services.tasks import live_slots
 from funker.backends.swarm.services.update_config import UPDATE, UPDATE_AT_ONCE, UPDATE_IN_PLACE
 from funker.backends.swarm.volumes.claim import claim, claimed
-from funker.backends.url_check import CheckedBackend, UrlCheck
 from funker.progress_log import report_progress, report_warning
 from funker.util.interrupt_guard import interrupt_guard
 

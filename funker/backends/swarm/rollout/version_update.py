@@ -8,17 +8,18 @@ from collections.abc import Callable, Collection, Sequence
 
 import docker.errors
 
-from funker.backends.deployment import RolloutPlan, RunningVersion, with_replicas
 from funker.backends.errors import (
     BackendError,
     ChangedOutside,
     NameOfAdoptedService,
     NameTaken,
 )
-from funker.backends.operations.held import enter_phase
-from funker.backends.swarm import image_distribution
+from funker.backends.operations.locks import enter_phase
+from funker.backends.policy.deployment import RolloutPlan, RunningVersion, with_replicas
+from funker.backends.policy.url_check import UrlCheck
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import EngineInfo, Service, ServiceSpec, Task
+from funker.backends.swarm.images import image_distribution
 from funker.backends.swarm.rollout import one_off, stop_first
 from funker.backends.swarm.rollout.outside_changes import reread
 from funker.backends.swarm.rollout.preflight import run_preflight
@@ -46,7 +47,6 @@ from funker.backends.swarm.services.service_spec import service_spec, specs_equa
 from funker.backends.swarm.services.tasks import TaskWatch, state_of
 from funker.backends.swarm.services.update_config import UPDATE_AT_ONCE
 from funker.backends.swarm.volumes.claim import accept_files, claim, claimed
-from funker.backends.url_check import UrlCheck
 from funker.progress_log import report_progress, report_warning
 from funker.spec import FunctionSpec, SpecError
 from funker.spec.access import OtherVersions

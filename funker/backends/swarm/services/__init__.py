@@ -8,7 +8,8 @@ adoption_records   stores the records of each adopted service
 ownership          follows what the owner of an adopted service has written
 saved_counts       remembers the replica count that an unfinished change has to restore
 node_images        records which images each node has
-exclusion_label    names the labels that keep a function off a node without its image or data
+exclusion_label    names the labels that keep a function off a node without its image
+home_label         names the labels that keep a function on the homes of its volumes
 availability       detects that a command's own node is drained
 function_services  lists, creates, updates, scales and removes services
 references         resolves the image, networks, secrets and configs that a spec refers to

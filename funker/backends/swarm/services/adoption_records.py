@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from funker.adoption.record import AdoptionRecord
 from funker.backends.errors import BackendError
 from funker.backends.records import Records, Revisions, json_codec, model_codec, revision_of
 from funker.backends.swarm.engine.client import Engine
@@ -16,7 +17,6 @@ from funker.backends.swarm.services.components import is_adopted_service
 from funker.backends.swarm.services.ownership import Ownership, follow
 from funker.backends.swarm.services.service_reader import desired_replicas
 from funker.backends.swarm.services.store import SwarmStore
-from funker.spec.adoption.record import AdoptionRecord
 
 ADOPTIONS = Records(
     "funker.adopted",

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any, NoReturn
 
+from funker.adoption.labels import asks_for_adoption
 from funker.backends.errors import BackendError, NoController
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import EndpointSpec, Node, Service, ServiceSpec
@@ -16,14 +17,13 @@ from funker.backends.swarm.services.service_reader import (
     variables_of,
 )
 from funker.backends.swarm.services.tasks import serving_nodes
-from funker.spec.adoption.labels import asks_for_adoption
 
 #: The container label whose value is the name of a controller component, such as `router`.
 COMPONENT_LABEL = "funker.control"
 #: The reconciler's service label with the controller's release.
 RELEASE_LABEL = "funker.release"
 #: Marks the services that keep volumes in use. The value is the node's ID.
-HOLDER_LABEL = "funker.volume-holder"
+GUARD_LABEL = "funker.volume-holder"
 #: The address of the built-in registry (compose.registry.yaml), the same on every node.
 BUILTIN_REGISTRY = "127.0.0.1:5000"
 CADDY_SYNC = "caddy-sync"
@@ -55,7 +55,7 @@ def keeps_jobs_in_database(jobs: ServiceSpec) -> bool:
 
 def is_adoptable(service: Service) -> bool:
     """Whether the service is neither a function nor a part of the controller."""
-    return not (is_function(service) or component_of(service) or HOLDER_LABEL in labels_of(service))
+    return not (is_function(service) or component_of(service) or GUARD_LABEL in labels_of(service))
 
 
 def is_adopted_service(service: Service) -> bool:

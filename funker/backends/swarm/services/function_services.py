@@ -19,7 +19,7 @@ from funker.backends.errors import (
     Overtaken,
     Removed,
 )
-from funker.backends.operations.held import require_held
+from funker.backends.operations.locks import require_lock
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Node, Service, ServiceSpec, Task
 from funker.backends.swarm.engine.version_conflicts import is_version_conflict, retry_on_conflict
@@ -169,11 +169,11 @@ class Services:
 
     def create_for(self, function: str, spec: ServiceSpec) -> Service:
         """Create a service, unless this command loses the function's operation record."""
-        require_held(function)
+        require_lock(function)
         self.create(spec)
         service = self.existing(spec["Name"])
         try:
-            require_held(function)
+            require_lock(function)
         except Overtaken:  # the new holder may have looked for the service too early
             self.remove(service, wait=False)
             raise
@@ -198,7 +198,7 @@ class Services:
 
         def read_and_write() -> None:
             latest = self._inspect(service_id, desired_spec["Name"])
-            require_held(desired_spec["Name"])
+            require_lock(desired_spec["Name"])
             check(latest)
             # Any change of this counter restarts all tasks. An undo keeps the earlier tasks.
             force = (desired_spec if is_undo else latest["Spec"])["TaskTemplate"].get("ForceUpdate")
@@ -410,7 +410,7 @@ class Services:
             change(latest)
             if latest["Spec"] == before and not login:
                 return False
-            require_held(latest["Spec"]["Name"])
+            require_lock(latest["Spec"]["Name"])
             if latest["Spec"]["Mode"] != before["Mode"] and is_adoptable(latest):
                 announce_write(self._engine, {**latest, "Spec": before}, latest["Spec"])
             self._write(latest, login)
@@ -505,7 +505,7 @@ class Services:
 
         def count_surplus() -> int:
             nonlocal remind_at
-            require_held(service["Spec"]["Name"])
+            require_lock(service["Spec"]["Name"])
             tasks = fetch() if fetch else self.tasks(service)
             surplus = surplus_replicas(service["Spec"], tasks)
             if surplus and time.monotonic() >= remind_at:

@@ -17,11 +17,11 @@ from typing import Any, NamedTuple, Self, cast
 
 from pydantic import BaseModel
 
+from funker.adoption.labels import read_labels
+from funker.adoption.service import STACK_IMAGE
 from funker.backends.swarm.engine.objects import Service, ServiceSpec
 from funker.backends.swarm.services.service_reader import desired_replicas, unix_time
 from funker.backends.swarm.services.service_spec import normalized_spec
-from funker.spec.adoption.labels import read_labels
-from funker.spec.adoption.service import STACK_IMAGE
 
 
 class Mark(NamedTuple):

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
-from funker.backends.operations.held import announce_preview_project
+from funker.backends.operations.locks import announce_preview_project
 from funker.backends.operations.store import OperationStore
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import NetworkAttachment, ServiceSpec

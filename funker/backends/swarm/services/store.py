@@ -16,7 +16,7 @@ from funker.backends.swarm.engine.objects import DataObject
 from funker.backends.swarm.services.service_reader import mounted_names, unix_time
 from funker.spec.content import Kind
 
-#: Marks the configs of `control_plane.saved_settings`. The value is the installation's format.
+#: Marks the configs of `install.saved_settings`. The value is the installation's format.
 SETTINGS_LABEL = "funker.memory"
 
 _CONFLICT = 409

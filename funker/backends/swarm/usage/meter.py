@@ -15,9 +15,9 @@ from functools import partial
 from funker.backends.controllers import Action
 from funker.backends.models import Measurement, ReplicaReading
 from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.images.error_log import ErrorLog
 from funker.backends.swarm.services.store import SwarmStore
 from funker.backends.swarm.snapshot import SwarmSnapshot
-from funker.backends.swarm.storage.error_log import ErrorLog
 from funker.backends.swarm.usage.sleep_memory import SleepMemory
 from funker.backends.swarm.usage.targets import Target, find_targets
 from funker.protocol.anchors.query import ask_anchors

@@ -12,8 +12,8 @@ from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Node, Service
 from funker.backends.swarm.rollout import stop_first
 from funker.backends.swarm.services.components import component_of, is_adopted_service
-from funker.backends.swarm.services.exclusion_label import home_constraints
 from funker.backends.swarm.services.function_services import Services
+from funker.backends.swarm.services.home_label import home_constraints
 from funker.backends.swarm.services.placement import hostname
 from funker.backends.swarm.services.service_reader import (
     container_of,
@@ -46,7 +46,7 @@ def set_home(
     def users() -> list[Service]:
         return mounting(engine.api.services(), source)
 
-    with operations.hold_all(
+    with operations.lock_all(
         "change of a volume's home", lambda: operation_names([source], users())
     ):
         homes = store.load(engine)

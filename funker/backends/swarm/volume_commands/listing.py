@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from funker.backends.models import VolumeReport
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service
-from funker.backends.swarm.services.components import HOLDER_LABEL, is_adopted_service
+from funker.backends.swarm.services.components import GUARD_LABEL, is_adopted_service
 from funker.backends.swarm.services.placement import hostname
 from funker.backends.swarm.services.service_reader import is_function, labels_of
 from funker.backends.swarm.volume_commands.lookup import mounting
@@ -62,7 +62,7 @@ def _report(
     elif any(source not in listed.get(id, [source]) for id in record.node_ids):
         status = "missing"
     elif any(
-        home.stamp and home.node_id not in _held_on(services, source) for home in record.homes
+        home.stamp and home.node_id not in _guarded_on(services, source) for home in record.homes
     ):
         status = "not protected from a prune"
     elif (len(own) > 1 and not record.component) or record.user:
@@ -80,11 +80,11 @@ def _report(
     )
 
 
-def _held_on(services: Sequence[Service], source: str) -> set[str]:
+def _guarded_on(services: Sequence[Service], source: str) -> set[str]:
     return {
-        labels_of(service)[HOLDER_LABEL]
+        labels_of(service)[GUARD_LABEL]
         for service in services
-        if HOLDER_LABEL in labels_of(service)
+        if GUARD_LABEL in labels_of(service)
         and source in local_mounts(service["Spec"])
         and service["ServiceStatus"]["RunningTasks"]
     }

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from funker.backends.errors import NoNodeFits, VolumeUnavailable
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import MountSpec, Node, Service
-from funker.backends.swarm.services.components import HOLDER_LABEL, component_of
+from funker.backends.swarm.services.components import GUARD_LABEL, component_of
 from funker.backends.swarm.services.network import STACK
 from funker.backends.swarm.services.placement import (
     eligible_nodes,
@@ -27,12 +27,12 @@ from funker.backends.swarm.volumes.rule import Homes, is_placed_by_funker, local
 
 
 def mounting(services: Sequence[Service], source: str) -> list[Service]:
-    """Return all services that mount the volume, except for holders and other helpers."""
+    """Return all services that mount the volume, except for guards and other helpers."""
     return [
         service
         for service in services
         if source in local_mounts(service["Spec"])
-        and HOLDER_LABEL not in labels_of(service)
+        and GUARD_LABEL not in labels_of(service)
         and (component_of(service) or stack_of(service) != STACK)
     ]
 

@@ -10,14 +10,14 @@ from typing import NamedTuple
 
 from funker.backends.errors import BackendError, MissingResource, VolumeUnavailable
 from funker.backends.operations.manager import Operations
-from funker.backends.swarm import image_distribution
 from funker.backends.swarm.copier.client import Copier
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import MountSpec, Node, Service, Task
+from funker.backends.swarm.images import image_distribution
 from funker.backends.swarm.rollout.replica_readiness import wait_for_tasks
 from funker.backends.swarm.services.components import component_of
-from funker.backends.swarm.services.exclusion_label import home_constraints
 from funker.backends.swarm.services.function_services import Services
+from funker.backends.swarm.services.home_label import home_constraints
 from funker.backends.swarm.services.placement import (
     REGISTRY_HINT,
     hostname,
@@ -39,7 +39,7 @@ from funker.backends.swarm.volume_commands.lookup import (
     require_stoppable,
 )
 from funker.backends.swarm.volume_commands.switch import switching
-from funker.backends.swarm.volumes import holder, store
+from funker.backends.swarm.volumes import guard, store
 from funker.backends.swarm.volumes.keeper import Keeper
 from funker.backends.swarm.volumes.record import COMPONENT_CONSTRAINTS, VolumeRecord, constraint_for
 from funker.backends.swarm.volumes.rule import Homes, describe
@@ -67,7 +67,7 @@ def move(
     """See `VolumeManager.move_volume`."""
     Keeper(engine, [source]).settle()
     destination = named_node(store.load(engine), node_name)
-    with operations.hold_all("volume move", lambda: _plan(engine, source, destination).operations):
+    with operations.lock_all("volume move", lambda: _plan(engine, source, destination).operations):
         plan = _plan(engine, source, destination)
         if not plan.records:
             return []
@@ -131,7 +131,7 @@ def _origin(plan: _Plan) -> Node:
     for record, mount in zip(plan.records, plan.mounts, strict=True):
         source, data = record.source, describe(record.source)
         choose = f"`funker volume home {source} NODE --force`"
-        if not holder.is_plain(mount):
+        if not guard.is_plain(mount):
             hint = f"Stop its users, copy its files yourself, and run {choose}."
             raise VolumeUnavailable(f"the {data} isn't in a directory of Docker's", hint=hint)
         if record.component and len(record.homes) > 1:

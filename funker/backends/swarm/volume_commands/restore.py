@@ -12,10 +12,10 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 
 from funker.backends.errors import BackendError, NoController, NoNodeFits
 from funker.backends.operations.manager import Operations
-from funker.backends.swarm.control_plane import component_homes, saved_settings
 from funker.backends.swarm.copier.client import Copier
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Node, Service, ServiceSpec
+from funker.backends.swarm.install import component_homes, saved_settings
 from funker.backends.swarm.services import components
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.placement import eligible_nodes, hostname, matching_nodes
@@ -176,7 +176,7 @@ def _restore(
         return [*{s["ID"]: s for source in sources for s in mounting(services, source)}.values()]
 
     lines = []
-    with operations.hold_all("restore of a volume", lambda: operation_names(sources, users())):
+    with operations.lock_all("restore of a volume", lambda: operation_names(sources, users())):
         stopped = users()
         for user in stopped:
             require_stoppable(engine, user)

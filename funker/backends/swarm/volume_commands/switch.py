@@ -14,16 +14,16 @@ import time
 from collections.abc import Iterator, Sequence
 
 from funker.backends.errors import Overtaken
-from funker.backends.operations.held import enter_phase
+from funker.backends.operations.locks import enter_phase
 from funker.backends.operations.manager import Operations
-from funker.backends.swarm import node_exclusion
 from funker.backends.swarm.copier.client import Copier
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Node, Service
+from funker.backends.swarm.images import node_exclusion
 from funker.backends.swarm.services import saved_counts
 from funker.backends.swarm.services.components import is_adopted_service
-from funker.backends.swarm.services.exclusion_label import HOME_PREFIX
 from funker.backends.swarm.services.function_services import Services
+from funker.backends.swarm.services.home_label import HOME_PREFIX
 from funker.backends.swarm.services.service_reader import desired_replicas
 from funker.backends.swarm.volume_commands.lookup import operation_names
 from funker.backends.swarm.volumes import store
@@ -71,7 +71,7 @@ def conclude(engine: Engine, operation: str) -> None:
         if record.phase == "switched" and (node := store.load(engine).node(record.destination)):
             for source in record.sources:
                 record_home(engine, source, node)
-        # The receiver's container protects the copy from a prune until a holder does.
+        # The receiver's container protects the copy from a prune until a guard does.
         Keeper(engine, record.sources).settle()
         Copier.for_move(engine, record.sources).close()
         store.remove(engine, record)

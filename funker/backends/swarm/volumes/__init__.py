@@ -9,8 +9,8 @@ rule          which nodes get a label, and why a service has to wait (pure)
 store         reads and writes records and labels
 first_home    chooses the home of a volume without a record (pure)
 claim         gives a service's volumes their homes, and its spec their constraints
-holder        an idle task on each node, which keeps volumes in use and identifies them
-keeper        makes labels, constraints and holders match the records
+guard         an idle task on each node, which keeps volumes in use and identifies them
+keeper        makes labels, constraints and guards match the records
 removal       waits until nodes have released the volumes of removed services
 survey        finds out which nodes have a volume
 """

@@ -5,11 +5,12 @@ from __future__ import annotations
 import copy
 from collections.abc import Sequence
 
+from funker.adoption.finding import Finding
 from funker.backends.errors import VolumeUnavailable
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import MountSpec, Node, Service, ServiceSpec
-from funker.backends.swarm.services.exclusion_label import set_home_constraints
 from funker.backends.swarm.services.function_services import Services
+from funker.backends.swarm.services.home_label import set_home_constraints
 from funker.backends.swarm.services.placement import eligible_nodes, hostname
 from funker.backends.swarm.services.service_reader import container_of
 from funker.backends.swarm.volumes import first_home, store
@@ -27,7 +28,6 @@ from funker.backends.swarm.volumes.rule import (
 )
 from funker.backends.swarm.volumes.survey import Survey
 from funker.progress_log import report_note
-from funker.spec.adoption.finding import Finding
 from funker.spec.reserved_names import SHARED_VOLUMES
 
 

@@ -6,8 +6,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, Self
 
+from funker.adoption.images import MEMORY_FILE_SYSTEMS
 from funker.backends.swarm.engine.objects import MountSpec
-from funker.spec.adoption.images import MEMORY_FILE_SYSTEMS
 
 _DEFAULT = "local"
 

@@ -9,7 +9,7 @@ from typing import Literal
 
 from pydantic import BaseModel
 
-from funker.backends.swarm.services.exclusion_label import HOME_PREFIX
+from funker.backends.swarm.services.home_label import HOME_PREFIX
 
 #: The controller's components with a volume, each with the node label that its stack file requires.
 #: A stack file can't name the record's own label, which depends on the stack's name.
@@ -36,7 +36,7 @@ def constraint_for(key: str) -> str:
 class Home(BaseModel, frozen=True):
     node_id: str
     hostname: str
-    #: Changes if the volume is deleted and created again. Empty until a holder has reported it.
+    #: Changes if the volume is deleted and created again. Empty until a guard has reported it.
     stamp: str = ""
     #: Whether the node's volume has another stamp now.
     is_replaced: bool = False

@@ -12,12 +12,12 @@ from collections.abc import Collection, Iterable, Iterator
 from funker.backends.errors import Removed
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service
-from funker.backends.swarm.services.components import HOLDER_LABEL
+from funker.backends.swarm.services.components import GUARD_LABEL
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.placement import hostname
 from funker.backends.swarm.services.service_reader import labels_of
 from funker.backends.swarm.services.tasks import POLL_INTERVAL_S
-from funker.backends.swarm.volumes import holder
+from funker.backends.swarm.volumes import guard
 from funker.backends.swarm.volumes.keeper import Keeper, needs_keeper
 from funker.backends.swarm.volumes.rule import local_mounts
 from funker.backends.swarm.volumes.survey import ContainerFilters, Survey
@@ -33,33 +33,33 @@ def releasing_volumes(engine: Engine, service: Service) -> Iterator[None]:
         yield
         return
     volumes = _volumes_of(service)
-    holders = [each for each in holder.services(engine) if _volumes_of(each) & volumes]
-    node_ids = {labels_of(each)[HOLDER_LABEL] for each in holders}
+    guards = [each for each in guard.services(engine) if _volumes_of(each) & volumes]
+    node_ids = {labels_of(each)[GUARD_LABEL] for each in guards}
     with engine.errors(), contextlib.suppress(Removed):
         node_ids |= {task.get("NodeID", "") for task in Services(engine).tasks(service)}
     yield
     Keeper(engine, local_mounts(service["Spec"])).settle()
     with engine.errors():
-        if templates := sorted(filter(holder.is_template, volumes)):
+        if templates := sorted(filter(guard.is_template, volumes)):
             filters = {"label": [f"com.docker.swarm.service.id={service['ID']}"]}
             _wait(engine, Survey(engine), node_ids, filters, ", ".join(templates))
-        users = (each for each in engine.api.services() if HOLDER_LABEL not in labels_of(each))
+        users = (each for each in engine.api.services() if GUARD_LABEL not in labels_of(each))
         if unused := sorted(volumes.difference(templates, *map(_volumes_of, users))):
             filters = {"volume": unused, "label": ["com.docker.swarm.task.id"]}
             _wait(engine, Survey(engine), node_ids, filters, ", ".join(unused))
 
 
-def remove_holders(engine: Engine, reconciler: Service | None, before: Iterable[Service]) -> None:
+def remove_guards(engine: Engine, reconciler: Service | None, before: Iterable[Service]) -> None:
     """Release all volumes, after the controller with this reconciler has been removed.
 
-    `before` has the services from before that. The reconciler removes the holders itself if it
+    `before` has the services from before that. The reconciler removes the guards itself if it
     outlives the anchor.
     """
-    labels = map(labels_of, (*before, *holder.services(engine)))
-    node_ids = {each[HOLDER_LABEL] for each in labels if HOLDER_LABEL in each}
+    labels = map(labels_of, (*before, *guard.services(engine)))
+    node_ids = {each[GUARD_LABEL] for each in labels if GUARD_LABEL in each}
     Keeper(engine).release()
     survey = Survey(engine, reconciler=reconciler)
-    _wait(engine, survey, node_ids, {"network": [holder.NAME]}, "its volumes")
+    _wait(engine, survey, node_ids, {"network": [guard.NAME]}, "its volumes")
 
 
 def _volumes_of(service: Service) -> set[str]:

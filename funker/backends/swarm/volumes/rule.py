@@ -7,8 +7,8 @@
 - After `home --empty`, a function waits for `funker scale`, or it would start a new database where
   the user is about to put the old one.
 - A home keeps its label while it is paused, or unknown as after an election.
-- On a node that is drained or down, no holder protects the volume. The swarm has given up its tasks
-  anyway, so the home loses its label, and gets it back once a holder has found the same volume.
+- On a node that is drained or down, no guard protects the volume. The swarm has given up its tasks
+  anyway, so the home loses its label, and gets it back once a guard has found the same volume.
 """
 
 from __future__ import annotations
@@ -17,8 +17,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from funker.adoption.finding import Finding
+from funker.adoption.labels import shares_volumes
 from funker.backends.swarm.engine.objects import MountSpec, Node, ServiceSpec
-from funker.backends.swarm.services.exclusion_label import HOME_PREFIX, home_constraints
+from funker.backends.swarm.services.home_label import HOME_PREFIX, home_constraints
 from funker.backends.swarm.services.placement import hostname, is_down, matching_nodes, node_state
 from funker.backends.swarm.services.service_reader import (
     constraints_of,
@@ -38,8 +40,6 @@ from funker.backends.swarm.volumes.record import (
     key_of,
 )
 from funker.names.canaries import function_of_canary
-from funker.spec.adoption.finding import Finding
-from funker.spec.adoption.labels import shares_volumes
 from funker.spec.attachments import bind_holds_data
 from funker.spec.canary import is_canary
 from funker.spec.reserved_names import SHARED_VOLUMES
@@ -47,7 +47,7 @@ from funker.spec.reserved_names import SHARED_VOLUMES
 #: Without `unknown`, which every node is for a moment after an election.
 _AWAY = {"down": "down", "drain": "drained", "pause": "paused"}
 
-#: What the running holders report, by node ID and volume name.
+#: What the running guards report, by node ID and volume name.
 Stamps = Mapping[tuple[str, str], str]
 
 
@@ -183,7 +183,7 @@ class Homes:
         return [n for n in self.nodes if hostname(n) == home.hostname and not is_down(n)]
 
     def rejoined(self, home: Home) -> Home:
-        """Return the home with its node's new ID, if that has joined again. It needs no holder.
+        """Return the home with its node's new ID, if that has joined again. It needs no guard.
 
         A second node with the same name has another address while the first is still listed.
         """
@@ -195,7 +195,7 @@ class Homes:
         return home
 
     def checked(self, home: Home, source: str, stamps: Stamps) -> Home:
-        """Return the home with what the holders report."""
+        """Return the home with what the guards report."""
         for node in self.successors(home):
             if stamps.get((node["ID"], source)) == home.stamp:
                 return Home(node_id=node["ID"], hostname=home.hostname, stamp=home.stamp)

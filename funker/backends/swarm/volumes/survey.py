@@ -25,7 +25,7 @@ from funker.backends.swarm.temporary_service import (
     container_like,
     output_of_nodes,
 )
-from funker.backends.swarm.volumes import holder
+from funker.backends.swarm.volumes import guard
 from funker.backends.swarm.volumes.driver import Driver
 
 Content = Literal["missing", "empty", "files"]
@@ -135,7 +135,7 @@ class Survey:
         job: ContainerSpec = {
             "Image": image,
             "Command": ["sh", "-c", _LOOK],
-            "Mounts": [holder.mounted(mount)],
+            "Mounts": [guard.mounted(mount)],
             "User": "0",
             "CapabilityDrop": ["ALL"],
             "CapabilityAdd": ["CAP_DAC_OVERRIDE"],

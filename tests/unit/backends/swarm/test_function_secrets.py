@@ -6,9 +6,9 @@ from http import HTTPStatus
 
 import pytest
 
-from funker.backends import restarts
 from funker.backends.errors import BackendError, NameTaken
 from funker.backends.labelled_store import Item
+from funker.backends.policy import restarts
 from funker.backends.swarm import function_secrets
 from funker.backends.swarm.backend import Swarm
 from funker.backends.swarm.rollout.preflight import preflight_spec

@@ -15,7 +15,7 @@ from funker.backends.installation_format import FORMAT
 from funker.backends.swarm import pull_watch, temporary_service
 from funker.backends.swarm.backend import Swarm
 from funker.backends.swarm.backup import importer
-from funker.backends.swarm.control_plane import compose, mtu_change, saved_settings
+from funker.backends.swarm.install import compose, mtu_change, saved_settings
 from funker.backends.swarm.mtu import echo, probe
 from funker.backends.swarm.rollout import preflight, stop_first
 from funker.backends.swarm.services import components

@@ -7,7 +7,7 @@ from funker.backends.swarm.services.store import SwarmStore
 from funker.backends.swarm.usage.sleep_memory import FIGURES, SleepMemory
 from funker.protocol.anchors.usage import Sample
 from tests.deployed import deployed
-from tests.unit.backends.swarm.control_plane.test_secrets import Engine
+from tests.unit.backends.swarm.install.test_secrets import Engine
 
 AWAKE = deployed(scale={"min": 0})
 ASLEEP = deployed(AWAKE, wanted=0, running=0)

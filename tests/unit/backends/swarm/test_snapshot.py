@@ -6,9 +6,9 @@ import math
 
 import pytest
 
-from funker.backends.swarm.control_plane import saved_settings
 from funker.backends.swarm.fleet import SwarmFleet
 from funker.backends.swarm.housekeeping import LostNodes, Volumes
+from funker.backends.swarm.install import saved_settings
 from funker.backends.swarm.snapshot import read_snapshot
 from funker.backends.swarm.volumes import store
 from funker.backends.swarm.volumes.keeper import Keeper

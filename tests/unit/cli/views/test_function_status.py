@@ -14,9 +14,9 @@ from funker.protocol.errors import RouterUnavailable
 from funker.protocol.status import ReplicaStatus
 from funker.spec import ScalePolicy
 from tests.deployed import deployed
+from tests.unit.adoption.policy_cases import each_policy
 from tests.unit.backends.test_traefik_labels import DIRECT
 from tests.unit.cli.fake_backend import BACKEND_LINE
-from tests.unit.spec.adoption.policy_cases import each_policy
 from tests.unit.spec.policies.test_allowed_ips import adopted
 
 ADD = deployed(wanted=3, running=3)

@@ -2,6 +2,8 @@
 
 import pytest
 
+from funker.adoption.traefik.provider import SERVICE_HEADER, ProvidedService
+from funker.adoption.traefik.running_config import RunningConfig
 from funker.gateway.adopted.clearance import Copy, judge, judge_all, judge_loaded
 from funker.protocol.upstreams import (
     CLEARED,
@@ -11,8 +13,6 @@ from funker.protocol.upstreams import (
     ReportedTraefik,
     Upstream,
 )
-from funker.spec.adoption.traefik.provider import SERVICE_HEADER, ProvidedService
-from funker.spec.adoption.traefik.running_config import RunningConfig
 
 UNKNOWN = ReportedTraefik()
 WITHOUT_API = ReportedTraefik(api_port=0)

@@ -4,10 +4,10 @@ from dataclasses import replace
 
 import pytest
 
+from funker.adoption.record import UNSEEN_START_S, AdoptionRecord
 from funker.protocol.upstreams import UNREACHABLE, ProbeResult
 from funker.reconciler.adopted.stored_data import RETRY_DELAY_S
 from funker.spec import ScalePolicy
-from funker.spec.adoption.record import UNSEEN_START_S, AdoptionRecord
 from tests.conditions import obstacle_of, problem_of
 from tests.unit.reconciler.adopted.test_supervisor import COMPANION, WEB, WORKER, Swarm, scaled_out
 
@@ -180,7 +180,7 @@ def asleep_on_node1(**others):
     return swarm
 
 
-@pytest.mark.parametrize("field", ["unheld", "wake_obstacle"])
+@pytest.mark.parametrize("field", ["unguarded", "wake_obstacle"])
 def test_a_service_sleeps_only_while_its_volumes_are_held_and_it_could_wake_with_them(field):
     swarm = Swarm(web=NOTES)
     swarm.state["web"][field] = "the reason"

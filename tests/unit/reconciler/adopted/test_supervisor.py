@@ -6,6 +6,9 @@ import json
 
 import pytest
 
+from funker.adoption.labels import Metric
+from funker.adoption.record import AdoptionRecord
+from funker.adoption.settings import Adoption, WebSettings
 from funker.backends.models import (
     AdoptedService,
     AdoptedTask,
@@ -21,12 +24,9 @@ from funker.reconciler.adopted.supervisor import COMPANION_TIMEOUT_S
 from funker.reconciler.commands import ActOnAdopted, LogMessage, SetReplicas
 from funker.reconciler.planner import Planner
 from funker.spec import ScalePolicy
-from funker.spec.adoption.labels import Metric
-from funker.spec.adoption.record import AdoptionRecord
-from funker.spec.adoption.settings import Adoption, WebSettings
 from funker.spec.function import FunctionSettings
 from tests.conditions import problem_of
-from tests.unit.spec.adoption.policy_cases import each_policy
+from tests.unit.adoption.policy_cases import each_policy
 
 SCALES_TO_ZERO = ScalePolicy(min=0, idle=5)
 WEB = Adoption(

@@ -6,6 +6,8 @@ from dataclasses import replace
 
 import pytest
 
+from funker.adoption.labels import Metric
+from funker.adoption.settings import Adoption, WebSettings
 from funker.backends.models import AdoptedService, AdoptedTask, DeployedFunction, RoutingTraefik
 from funker.protocol.status import FunctionStatus, RouterStatus
 from funker.protocol.upstreams import (
@@ -21,8 +23,6 @@ from funker.reconciler.adopted.prometheus import Reading
 from funker.reconciler.adopted.supervisor import Supervisor
 from funker.reconciler.commands import LogMessage, SetReplicas
 from funker.spec import ScalePolicy
-from funker.spec.adoption.labels import Metric
-from funker.spec.adoption.settings import Adoption, WebSettings
 from funker.spec.function import FunctionSettings
 
 SLEEPS = ScalePolicy(min=0, max=5)

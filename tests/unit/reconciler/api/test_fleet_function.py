@@ -19,7 +19,7 @@ from funker.backends.errors import (
     Overtaken,
 )
 from funker.backends.models import DeployedFunction, Deployment, LogLine, PreparedImage
-from funker.backends.operations.held import require_held
+from funker.backends.operations.locks import require_lock
 from funker.images.registry import PushError
 from funker.project import last_applied, origins
 from funker.project.set_by import SetBy
@@ -119,7 +119,7 @@ class FakeBackend:
             raise self.deploy_error
         self.deploy_started.set()
         assert self.may_write.wait(WAIT_TIMEOUT_S)
-        require_held(spec.name)
+        require_lock(spec.name)
         self.deployed_specs.append(spec)
         return Deployment(
             name=spec.name, outcome="created", image="", replicas=1, network="", restarted=True

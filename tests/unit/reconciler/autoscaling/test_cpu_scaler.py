@@ -7,12 +7,12 @@ from collections import Counter
 
 import pytest
 
+from funker.adoption.settings import Adoption
 from funker.backends.models import Measurement, ReplicaReading
 from funker.protocol.anchors.usage import Sample
 from funker.protocol.conditions import causes
 from funker.protocol.status import FunctionStatus
 from funker.spec import ScalePolicy
-from funker.spec.adoption.settings import Adoption
 from funker.telemetry.function_conditions import diagnose_functions
 from tests.unit.reconciler.adopted.test_supervisor import COMPANION, WEB, WORKER, Swarm
 

@@ -2,6 +2,7 @@
 
 import pytest
 
+from funker.adoption.settings import Adoption
 from funker.backends.models import AdoptedService
 from funker.protocol.status import FunctionStatus, RecentCalls
 from funker.reconciler.autoscaling.autoscaler import churn_hint, preload_hint, slots_hint
@@ -9,7 +10,6 @@ from funker.reconciler.autoscaling.recommender import ScaleHistory, Stats, decid
 from funker.reconciler.autoscaling.saturation import describe_saturation
 from funker.reconciler.autoscaling.usage import Load
 from funker.spec import ScalePolicy
-from funker.spec.adoption.settings import Adoption
 from tests.deployed import deployed
 
 APP = deployed(port=80, isolation="none", scale=ScalePolicy(), cores=4)

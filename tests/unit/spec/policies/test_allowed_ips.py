@@ -6,10 +6,10 @@ import copy
 
 import pytest
 
+from funker.adoption.settings import read_adoptions
 from funker.backends import traefik_labels
 from funker.backends.swarm.adopted.reader import adopted_function, describe
 from funker.spec import SpecError
-from funker.spec.adoption.settings import read_adoptions
 from funker.spec.labels import read_http, read_policies
 from funker.spec.policies.allowed_ips import NOBODY, parse_allowed_ips
 from tests.unit.backends.swarm.adopted.test_wake_labels import LAYOUT, SERVICE

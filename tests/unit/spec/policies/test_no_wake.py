@@ -2,8 +2,8 @@
 
 import pytest
 
+from funker.adoption.labels import read_labels
 from funker.spec import FunctionConfig, SpecError
-from funker.spec.adoption.labels import read_labels
 from funker.spec.labels import read_http, read_policies, read_settings
 
 PATHS = "funker.http.no-wake-paths"

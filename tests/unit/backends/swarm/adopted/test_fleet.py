@@ -5,13 +5,13 @@ import itertools
 
 import pytest
 
+from funker.adoption.record import AdoptionRecord
 from funker.backends.errors import BackendError, Removed
 from funker.backends.swarm.adopted.fleet import FAST_POLL_INTERVAL_S, AdoptedFleet
 from funker.backends.swarm.services.adoption_records import ADOPTIONS
 from funker.backends.swarm.services.service_reader import desired_replicas
 from funker.backends.swarm.services.store import SwarmStore
 from funker.backends.swarm.volumes.keeper import UNCHECKED, Keeper
-from funker.spec.adoption.record import AdoptionRecord
 from tests.unit.backends.swarm.fake_swarm import FakeSwarm
 
 LABELS = {"funker.scale.cpu": "0.5"}
@@ -78,7 +78,7 @@ def test_no_count_is_written_after_a_change_that_was_not_observed(service, fleet
 
 def test_a_service_does_not_wake_before_its_volumes_are_checked(service, fleet):
     service["Spec"] = spec(replicas=0, Mounts=[VOLUME])
-    assert fleet.observe().services[0].adopted.unheld == UNCHECKED.message
+    assert fleet.observe().services[0].adopted.unguarded == UNCHECKED.message
     with pytest.raises(BackendError, match="haven't been checked"):
         fleet.scale("web", 1)
     assert desired_replicas(service["Spec"]) == 0

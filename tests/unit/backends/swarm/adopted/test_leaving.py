@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from funker.adoption.settings import read_adoptions
 from funker.backends.swarm.adopted.leaving import (
     START_TIMEOUT_S,
     TRAEFIK_DISCOVERY_S,
@@ -14,7 +15,6 @@ from funker.backends.swarm.services.ownership import Ownership
 from funker.backends.swarm.services.service_reader import is_locked
 from funker.protocol.conditions import causes
 from funker.protocol.upstreams import PROVIDER_TIMEOUT_S
-from funker.spec.adoption.settings import read_adoptions
 
 LAYOUT = SwarmLayout([], {"n": {"Name": "proxy", "Driver": "overlay"}})
 ROUTER = {

@@ -2,9 +2,9 @@
 
 import pytest
 
+from funker.adoption.settings import read_adoptions
 from funker.backends.swarm.adopted.reader import adopted_function, describe
 from funker.protocol.conditions import summary
-from funker.spec.adoption.settings import read_adoptions
 from tests.unit.backends.swarm.adopted.test_leaving import LAYOUT, RUNNING, SLEEPS, service_of, spec
 from tests.unit.reconciler.adopted.test_supervisor import Swarm
 

@@ -2,14 +2,14 @@
 
 import pytest
 
+from funker.adoption.service import ServiceDescription
+from funker.adoption.traefik.instances import find_traefiks
 from funker.backends.swarm.adopted.reader import SwarmLayout
 from funker.backends.swarm.adopted.traefiks import (
     missing_setup,
     reported_traefik,
     setups_by_traefik,
 )
-from funker.spec.adoption.service import ServiceDescription
-from funker.spec.adoption.traefik.instances import find_traefiks
 
 LAYOUT = SwarmLayout([], {})
 SWARM = "--providers.swarm"

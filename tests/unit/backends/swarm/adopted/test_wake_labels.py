@@ -2,13 +2,13 @@
 
 import pytest
 
+from funker.adoption.settings import read_adoptions
 from funker.backends.swarm.adopted.reader import SwarmLayout, adopted_function, describe
 from funker.gateway.http.parser import Head
 from funker.gateway.request.adopted_request import AdoptedRequest
 from funker.gateway.request.function_cache import FunctionCache
 from funker.gateway.request.routes import Target
 from funker.protocol.status import FunctionStatus
-from funker.spec.adoption.settings import read_adoptions
 
 LAYOUT = SwarmLayout([], {"1": {"Name": "proxy", "Driver": "overlay"}})
 SERVICE = {

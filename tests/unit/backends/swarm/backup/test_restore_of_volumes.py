@@ -4,8 +4,8 @@ import pytest
 
 from funker.backends.errors import NoNodeFits, VolumeUnavailable
 from funker.backends.swarm.backend import Swarm
-from funker.backends.swarm.control_plane import saved_settings
 from funker.backends.swarm.copier.client import Copier, Usage
+from funker.backends.swarm.install import saved_settings
 from funker.backends.swarm.volume_commands import restore
 from funker.backends.swarm.volumes.record import constraint_for, key_of
 from funker.backends.swarm.volumes.survey import Survey

@@ -69,12 +69,12 @@ def test_a_sleeping_services_volume_is_read_only_where_its_data_is(swarm, spec, 
     swarm.run(spec, "b")
     swarm.play()
     swarm.replicas["app"] = ""
-    (holder,) = (
+    (guard,) = (
         each["Spec"]["Name"]
         for each in swarm.services.values()
         if "volumes" in each["Spec"]["Name"]
     )
-    swarm.replicas[holder] = "b"
+    swarm.replicas[guard] = "b"
     swarm.play(*steps.split())
     (data,) = selection.data_of(swarm.engine.api.services())
     node = selection.node_of(data, swarm.homes, swarm.engine.api.tasks())

@@ -4,9 +4,9 @@ import pytest
 
 from funker.backends.swarm.backup.relocation import Relocation
 from funker.backends.swarm.backup.swarm_state import SwarmState, with_registry_image
-from funker.backends.swarm.control_plane import gateway_changes
+from funker.backends.swarm.install import gateway_changes
 from tests.unit.backends.swarm.backup.test_relocation import node
-from tests.unit.backends.swarm.control_plane.test_gateway_changes import a_spec
+from tests.unit.backends.swarm.install.test_gateway_changes import a_spec
 
 IMAGE = "FUNKER_REGISTRY_IMAGE"
 

@@ -12,9 +12,9 @@ from typing import Any
 import pytest
 
 from funker.backends.errors import ImageMissing
-from funker.backends.swarm import images
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.docker_context import Endpoint
+from funker.backends.swarm.images import function_images
 from funker.backends.swarm.services import logs
 from funker.images.base_images import identity_of, pull_newer
 from funker.images.builder import Image, base_image
@@ -126,7 +126,9 @@ def test_only_a_pushed_image_is_deployed_for_all_nodes(
     engine = recorded({"/images/json": [LISTED], f"/images/{DIGEST}/json": IMAGE})
     if in_registry:
         recorded({f"/distribution/{PUSHED}/json": {"Descriptor": {"digest": DIGEST}}})
-    prepared = images.prepare_existing(engine, reference, "x", port=None, base=None, registry=None)
+    prepared = function_images.prepare_existing(
+        engine, reference, "x", port=None, base=None, registry=None
+    )
     assert prepared.image == deployed
 
 
@@ -136,8 +138,10 @@ def test_docker_29_deploys_an_image_from_a_registry_with_a_port_for_all_nodes(re
     image = IMAGE | {"Identity": {"Pull": [{"Repository": "10.77.1.254/x"}]}}
     engine = recorded({"/images/json": [LISTED], f"/images/{DIGEST}/json": image})
     recorded({f"/images/{name}/json": image})
-    prepared = images.prepare_existing(engine, name, "x", port=None, base=None, registry=None)
-    assert prepared.image == images.reference_for_nodes(engine, name, []) == PUSHED
+    prepared = function_images.prepare_existing(
+        engine, name, "x", port=None, base=None, registry=None
+    )
+    assert prepared.image == function_images.reference_for_nodes(engine, name, []) == PUSHED
 
 
 def registry_requests(requested):
@@ -179,10 +183,10 @@ def test_no_registry_is_asked_about_an_image_that_was_built_here(recorded, reque
     engine = recorded({"/images/json": [LISTED], f"/images/{DIGEST}/json": image})
     recorded({"/images/theirs/x:1/json": image})
 
-    prepared = images.prepare_existing(
+    prepared = function_images.prepare_existing(
         engine, "theirs/x:1", "x", port=None, base=None, registry=None
     )
-    assert prepared.image == images.reference_for_nodes(engine, "theirs/x:1", []) == DIGEST
+    assert prepared.image == function_images.reference_for_nodes(engine, "theirs/x:1", []) == DIGEST
     assert identity_of(BaseImage("theirs/x:1", "linux/arm64"), docker=engine.client) == DIGEST
     pull_newer([BaseImage("theirs/x:1")], docker=engine.client)
     assert registry_requests(requested) == []
@@ -192,7 +196,7 @@ def test_no_registry_is_asked_about_an_image_that_was_built_here(recorded, reque
 def test_a_missing_image_with_a_local_name_is_not_pulled(recorded, requested, name):
     engine = recorded({"/images/json": []})
     with pytest.raises(ImageMissing, match=f"no image {name} in the engine"):
-        images.prepare_existing(engine, name, "x", port=None, base=None, registry=None)
+        function_images.prepare_existing(engine, name, "x", port=None, base=None, registry=None)
     with pytest.raises(BaseImageError, match="is not in the engine"):
         base_image(engine.client, name)
     assert identity_of(BaseImage(name), docker=engine.client) == ""

@@ -6,9 +6,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from funker.backends import restarts
 from funker.backends.errors import Overtaken, Removed
-from funker.backends.swarm import image_renewal, runtime_upgrade
+from funker.backends.policy import restarts
+from funker.backends.swarm import runtime_upgrade
+from funker.backends.swarm.images import image_renewal
 from funker.backends.swarm.rollout import (
     replica_readiness,
     service_change,

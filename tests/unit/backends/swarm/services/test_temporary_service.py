@@ -21,9 +21,9 @@ import pytest
 
 from funker.backends.errors import ControllerFailed, ImageMissing
 from funker.backends.labelled_store import VERSION_LABEL, Item
-from funker.backends.swarm import image_distribution, pruning_job
-from funker.backends.swarm.control_plane import service_writer
-from funker.backends.swarm.control_plane.job_store import creation
+from funker.backends.swarm.images import image_distribution, pruning_job
+from funker.backends.swarm.install import service_writer
+from funker.backends.swarm.install.job_store import creation
 from funker.backends.swarm.rollout import preflight, replica_readiness
 from funker.backends.swarm.services.components import COMPONENT_LABEL
 from funker.backends.swarm.services.network import STACK_LABEL

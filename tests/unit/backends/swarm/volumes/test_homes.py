@@ -1,4 +1,4 @@
-"""Records, labels, constraints and holders, against a fake engine with three nodes."""
+"""Records, labels, constraints and guards, against a fake engine with three nodes."""
 
 import contextlib
 import copy
@@ -12,9 +12,9 @@ from funker.backends.errors import BackendError, VolumeUnavailable
 from funker.backends.swarm.backend import Swarm
 from funker.backends.swarm.rollout.service_change import ServiceEdit
 from funker.backends.swarm.services.adoption_records import ADOPTIONS, change_ownership
-from funker.backends.swarm.services.components import COMPONENT_LABEL, HOLDER_LABEL
-from funker.backends.swarm.services.exclusion_label import set_home_constraints
+from funker.backends.swarm.services.components import COMPONENT_LABEL, GUARD_LABEL
 from funker.backends.swarm.services.function_services import Services
+from funker.backends.swarm.services.home_label import set_home_constraints
 from funker.backends.swarm.services.network import STACK_LABEL
 from funker.backends.swarm.services.placement import eligible_nodes, matching_nodes
 from funker.backends.swarm.services.saved_counts import saved_count_of
@@ -24,7 +24,7 @@ from funker.backends.swarm.services.store import SwarmStore
 from funker.backends.swarm.temporary_service import NodeOutput
 from funker.backends.swarm.volume_commands import move
 from funker.backends.swarm.volume_commands.switch import record_home, switching
-from funker.backends.swarm.volumes import holder, removal, store
+from funker.backends.swarm.volumes import guard, removal, store
 from funker.backends.swarm.volumes.claim import claim, claimed_for_exec
 from funker.backends.swarm.volumes.keeper import Keeper, needs_keeper
 from funker.backends.swarm.volumes.record import constraint_for, key_of
@@ -57,7 +57,7 @@ class VolumeSwarm(FakeSwarm):
         self.volumes.append({"Name": "nfs", "Driver": "local", "Options": {"device": ":/export"}})
         self.replicas = {}
         self.stamp = "7.1800000000"
-        #: How often the holders have been restarted.
+        #: How often the guards have been restarted.
         self.starts = 0
         self.keeper = Keeper(self.engine)
         container = {"Image": "controller", "Labels": {COMPONENT_LABEL: "anchor"}}
@@ -79,7 +79,7 @@ class VolumeSwarm(FakeSwarm):
 
     def held(self):
         return "".join(
-            sorted(s["Spec"]["Labels"][HOLDER_LABEL] for s in holder.services(self.engine))
+            sorted(s["Spec"]["Labels"][GUARD_LABEL] for s in guard.services(self.engine))
         )
 
     @property
@@ -120,7 +120,7 @@ class VolumeSwarm(FakeSwarm):
         eligible = [node["ID"] for node in eligible_nodes(spec["TaskTemplate"], self.nodes)]
         for slot, node in enumerate(self.replicas.get(spec["Name"], eligible), 1):
             state, error = "complete" if "GlobalJob" in spec["Mode"] else "running", ""
-            if HOLDER_LABEL in spec["Labels"]:
+            if GUARD_LABEL in spec["Labels"]:
                 state, error = self.task_overrides.get(node, (state, error))
             status = {"State": state, "Err": error, "Timestamp": CREATED}
             yield {
@@ -139,8 +139,8 @@ class VolumeSwarm(FakeSwarm):
             yield from super()._log_frames(name)
 
 
-def unheld_message(swarm):
-    return unheld.message if (unheld := swarm.keeper.unheld["app"]) else ""
+def unguarded_message(swarm):
+    return unguarded.message if (unguarded := swarm.keeper.unguarded["app"]) else ""
 
 
 @pytest.fixture
@@ -644,7 +644,7 @@ def test_a_move_needs_both_nodes_to_report_no_other_writer(
         move._require_free(swarm.engine, plan, origin, destination, replace=True)
 
 
-def test_down_removes_the_holders_and_keeps_the_home(swarm):
+def test_down_removes_the_guards_and_keeps_the_home(swarm):
     swarm.run(app(), "b")
     swarm.play()
     assert swarm.held() == "b"
@@ -710,11 +710,11 @@ def test_an_adopted_service_wakes_only_if_no_node_but_its_home_could_get_it(
         ({"stamp": "7.0"}, "doesn't show if that is replaced"),
     ],
 )
-def test_a_volume_without_a_holder_or_a_birth_time_is_reported(swarm, change, problem):
+def test_a_volume_without_a_guard_or_a_birth_time_is_reported(swarm, change, problem):
     vars(swarm).update(change)
     swarm.run(app(), "b")
     swarm.play()
-    assert re.search(problem, unheld_message(swarm))
+    assert re.search(problem, unguarded_message(swarm))
     assert swarm.allowed() == "b"
 
 
@@ -727,11 +727,11 @@ def test_a_volume_with_a_placeholder_is_either_held_or_reported(swarm, kind, fie
     swarm.run(spec, "b")
     swarm.play()
     assert bool(swarm.held()) == (field == "Service.Name")
-    assert ("give it a fixed name" in unheld_message(swarm)) == (not swarm.held())
+    assert ("give it a fixed name" in unguarded_message(swarm)) == (not swarm.held())
     swarm.keeper.require_checked(swarm.spec())  # one that is asleep already can still wake
 
 
-def test_a_wake_up_needs_the_holder_that_has_seen_the_volume(swarm):
+def test_a_wake_up_needs_the_guard_that_has_seen_the_volume(swarm):
     swarm.run(app(), "b")
     with pytest.raises(BackendError, match="checked"):
         swarm.keeper.require_checked(swarm.spec())
@@ -821,7 +821,7 @@ def test_rm_waits_for_each_volume_that_no_other_service_mounts(swarm, monkeypatc
     assert re.findall(r"b hasn't confirmed that it has released (.+?),", str(warnings)) == awaited
 
 
-def test_down_waits_for_a_holder_that_the_reconciler_has_already_removed(swarm, monkeypatch):
+def test_down_waits_for_a_guard_that_the_reconciler_has_already_removed(swarm, monkeypatch):
     swarm.run(app(), "b")
     swarm.play()
     before, warnings = swarm.engine.api.services(), []
@@ -829,7 +829,7 @@ def test_down_waits_for_a_holder_that_the_reconciler_has_already_removed(swarm, 
     swarm.engine.api.remove_service("anchor")
     swarm.play("down")
     assert swarm.held() == ""
-    removal.remove_holders(swarm.engine, None, before)
+    removal.remove_guards(swarm.engine, None, before)
     assert "b hasn't confirmed" in str(warnings)
 
 
