@@ -99,7 +99,7 @@ def test_values_that_are_written_in_the_file_or_typed_are_shown(run_cli, app):
     ]
     run_cli(*deploy("old"))
     _, *lines = run_cli(*deploy("new", value="2"), "--dry-run")[1].splitlines()
-    assert [line.strip() for line in lines] == expected
+    assert [line.strip() for line in lines] == [*expected, "steps: run the release command"]
     run_cli(*deploy("new", value="2"))
     assert run_cli("diff", "app")[1].splitlines() == expected
     run_cli("update", "app", "--env", "A=newer")
