@@ -37,8 +37,8 @@ def scale(
 ) -> None:
     """Set the number of replicas and wait until they are running.
 
-    An autoscaled function stays at this number until `funker scale NAME=auto`. `funker scale NAME
-    N` is the same as `funker scale NAME=N`.
+    An autoscaled function stays at this number until `funker scale NAME=auto` or its next deploy.
+    `funker scale NAME N` is the same as `funker scale NAME=N`.
 
     For an adopted service, the number is your `replicas`, as with `docker service scale`. At 0, the
     service is stopped, and no request wakes it.
