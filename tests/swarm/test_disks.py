@@ -334,7 +334,9 @@ def test_a_full_registry_and_its_lost_images_are_reported(installation: Installa
     until(lambda: gone in installation.ls(), "the reconciler's own check", within=400)
     assert "the disk of the registry is nearly full" in installation.ls()
 
-    assert leave_free(0.2) == [missing_image("add", "the registry")]
+    # The reconciler now cleans the registry up, with a service of the same name as this check's.
+    only_missing = [missing_image("add", "the registry")]
+    until(lambda: leave_free(0.2) == only_missing, "a check between the reconciler's", within=120)
     funker.ok("deploy", installation.sources / "add", *SLEEPS)
     assert funker.ok("call", "add").stdout == "1\n"
     installation.remove_images("add")

@@ -33,10 +33,10 @@ def machine() -> Iterator[Machine]:
 
 def test_an_observation_reads_only_changed_functions(machine: Machine) -> None:
     fleet = LocalFleet(machine.state)
-    (before,) = fleet.observe()
-    assert fleet.observe()[0] is before
+    (before,) = fleet.observe().functions
+    assert fleet.observe().functions[0] is before
     machine.backend.scale("add", 0)
-    (after,) = fleet.observe()
+    (after,) = fleet.observe().functions
     assert (before.wanted, after.wanted, after.pinned) == (1, 0, True)
 
 

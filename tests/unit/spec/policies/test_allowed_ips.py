@@ -43,7 +43,7 @@ def test_an_invalid_value_is_refused(value):
 def test_an_invalid_label_allows_nobody(text):
     assert read_http({LABEL: text}).allow_ips == adopted({LABEL: text}).http.allow_ips == NOBODY
     assert read_policies({LABEL: text}).problems[0].startswith(f"label {LABEL}: ")
-    assert f"label {LABEL}: " in adopted({LABEL: text}).problem
+    assert f"label {LABEL}: " in adopted({LABEL: text}).warnings[0]
 
 
 def test_an_adopted_service_has_the_label_of_a_function():
