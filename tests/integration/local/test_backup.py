@@ -94,7 +94,7 @@ def test_verify_needs_no_backend(backup: Backup, machine: Machine) -> None:
     words = ("backup", "--verify", backup.archive, "--key", backup.key, "--json")
     verified = machine.funker.ok(*words).json
     assert (verified["format"], verified["sha256"]) == (1, backup.sha256)
-    assert verified["contents"]["jobs"] == 1
+    assert verified["contents"]["jobs"] == 2
     assert not machine.root.exists()
 
 
