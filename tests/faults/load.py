@@ -298,7 +298,10 @@ class HttpClients(Callers):
         try:
             path = f"/function/{function['name']}"
             body = json.dumps(arguments).encode()
-            connection.request("POST", path, body, {"Content-Type": "application/json"})
+            headers = {"Content-Type": "application/json"}
+            if arguments.get("fails"):  # only a client with a token gets the text of an error
+                headers["Authorization"] = f"Bearer {self._workload['token']}"
+            connection.request("POST", path, body, headers)
             response = connection.getresponse()
             outcome = _http_outcome(response, response.read().decode())
         except http.client.IncompleteRead as error:

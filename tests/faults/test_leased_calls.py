@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from funker.backends.errors import NoController
+from funker.deploy.keys import create_key, remove_key
 from funker.protocol.errors import CallError
 from funker.protocol.status import RouterStatus
 from tests.faults import kinds, processes
@@ -43,7 +44,7 @@ HANDLERS: dict[str, tuple[dict[str, Any], int, list[Any]]] = {
 }
 
 
-def leased_calls(handler: str, gateway: str, seed: int) -> Plan:
+def leased_calls(handler: str, gateway: str, token: str, seed: int) -> Plan:
     spec, slots, rare = HANDLERS[handler]
     target = Target(
         f"leased-{handler}-{seed}",
@@ -54,7 +55,7 @@ def leased_calls(handler: str, gateway: str, seed: int) -> Plan:
         gateway_processes=1,  # a swarm's gateway may have more, but one can send all these calls
         callers=CLIENTS,
     )
-    load = {"gateway": gateway, "callers": CLIENTS, "rare": rare, "one_in": ONE_IN}
+    load = {"gateway": gateway, "token": token, "callers": CLIENTS, "rare": rare, "one_in": ONE_IN}
     return Plan(
         {target: {"replicas": 2, "public": True, **spec}},
         kinds=KINDS,
@@ -160,10 +161,15 @@ class LeaseCampaign(Campaign):
 def test_no_leased_call_runs_twice_and_a_fault_explains_each_error(
     harness: Harness, handler: str, seed: int, log: Callable[[str], None]
 ) -> None:
+    token = create_key(harness.backend, "leased", call=["leased-*"], serve=[]).token
     # A gateway requests leases only from 100 calls a second on. Beside other tests, the callers
     # wouldn't keep up that rate on a slow machine.
-    with harness.gateway() as gateway, harness.cpu_priority():
-        verdict = LeaseCampaign(harness, leased_calls(handler, gateway, seed), seed, log).run()
+    try:
+        with harness.gateway() as gateway, harness.cpu_priority():
+            plan = leased_calls(handler, gateway, token, seed)
+            verdict = LeaseCampaign(harness, plan, seed, log).run()
+    finally:
+        remove_key(harness.backend, "leased")
 
     log(str(verdict))
     assert not verdict.violations, f"FUNKER_FAULT_SEED={seed}: {verdict}"
