@@ -45,6 +45,7 @@ def print_group(
     if failed:
         hint = f"`funker jobs retry {group.id}` runs them again, and `funker jobs result` waits."
         raise FunctionError(f"{failed} of {size} jobs have failed", hint=hint)
+    saver.require_own_names()
 
 
 def _outcome(reply: dict[str, Any], saver: Saver) -> dict[str, Any]:

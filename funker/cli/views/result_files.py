@@ -25,10 +25,20 @@ class Saver:
         self._directory = directory
         self._connect = connect
         self._saved: set[Path] = set()
+        #: Where a file was saved, by the path that another file had before the command.
+        self._displaced: dict[Path, Path] = {}
 
     def decode(self, body: bytes, index: int = 0) -> Any:
         """Parse a JSON result, with the path of each saved file in its place."""
         return json.loads(body, object_hook=lambda fields: self._save(fields, index))
+
+    def require_own_names(self) -> None:
+        """Raise `UsageError` if an older file could be taken for a result."""
+        for taken, path in self._displaced.items():
+            raise UsageError(
+                f"{taken} exists with other content, so the result is in {path}",
+                hint="The output has the path of each result. Next time, use an empty directory.",
+            )
 
     def _save(self, fields: dict[str, Any], index: int) -> Any:
         from funker.client.files import File
@@ -43,12 +53,14 @@ class Saver:
                 name = file.name or str(index)
                 # Results may share a name, and nothing is overwritten. After a retry of a group,
                 # the earlier results are there already.
-                path = self._directory / name
+                path = own_path = self._directory / name
                 numbers = itertools.count(index)
                 while path in self._saved or (
                     path.exists() and not filecmp.cmp(file, path, shallow=False)
                 ):
                     path = path.with_name(f"{next(numbers)}-{name}")
+                if path != own_path and own_path not in self._saved:
+                    self._displaced.setdefault(own_path, path)
                 self._saved.add(path)
                 return str(path if path.exists() else file.save(path))
             except OSError as error:
@@ -60,14 +72,16 @@ def print_with_files(
 ) -> None:
     """Print a result. Saves its files with `save_to`, or else prints a file's content."""
     has_files = is_json(content_type) and b"$file" in body
+    saver = Saver(save_to, connect)
     if has_files and save_to:
         with contextlib.suppress(ValueError, RecursionError):  # a handler's own content type
-            body = json.dumps(Saver(save_to, connect).decode(body)).encode()
+            body = json.dumps(saver.decode(body)).encode()
     elif save_to:
         output.warn("the result has no file to save")
     elif has_files and _print_if_file(body, output_format, connect):
         return
     print_result(body, content_type, output_format)
+    saver.require_own_names()
 
 
 def _print_if_file(body: bytes, output_format: Format, connect: Connect) -> bool:

@@ -7,6 +7,7 @@ import copy
 import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
+from email.parser import HeaderParser
 from functools import partial
 from typing import Any
 
@@ -141,7 +142,7 @@ class JobsContext:
                     store.set_metadata(schedule_runs.manual_run_key(job.function), id)
                 return id, replaced, store.dispatched_before(job)
             existing = store.get(id)
-            if existing and (existing.body, existing.group_size) != (job.body, job.group_size):
+            if existing and _input_of(existing) != _input_of(job):
                 raise KeyReused(
                     f"the idempotency key {job.idempotency_key!r} was used for another input",
                     hint="Use a new key for a new input.",
@@ -330,3 +331,10 @@ def check_function(name: str) -> None:
 
 class SingleJobRequest(JobsRequest):
     id: str
+
+
+def _input_of(job: Job | NewJob) -> tuple[object, ...]:
+    """Return what a repeated request has in common with the first. A form gets a new boundary."""
+    boundary = HeaderParser().parsestr(f"content-type: {job.content_type}").get_boundary()
+    parts = job.body.split(boundary.encode(errors="replace")) if boundary else [job.body]
+    return job.group_size, *parts

@@ -162,14 +162,15 @@ def test_the_command_line_passes_several_files_and_saves_those_of_a_result(
     for name in "ab":
         (tmp_path / name).write_text(name)
 
-    def saved(*words: str) -> str:
-        printed = site.funker.ok(*words, "--save-to", "out", cwd=tmp_path).json
-        return str((tmp_path / printed["whole"]).read_text())
+    def saved(*words: str) -> tuple[str, int]:
+        done = site.funker(*words, "--save-to", "out", cwd=tmp_path)
+        assert ("exists with other content" in done.stderr) == bool(done.code), done
+        return (tmp_path / done.json["whole"]).read_text(), done.code
 
-    assert saved("call", "join", "parts=@b", "parts=@a") == "ba"
-    assert saved("call", "join", "parts=@a") == "a"
+    assert [saved("call", "join", "parts=@b", "parts=@a") for _ in range(2)] == [("ba", 0)] * 2
+    assert saved("call", "join", "parts=@a") == ("a", 2)
     job = site.funker.ok("submit", "join", "parts=@a", "parts=@b", cwd=tmp_path).stdout.strip()
-    assert saved("jobs", "result", job) == saved("jobs", "result", job) == "ab"
+    assert saved("jobs", "result", job) == saved("jobs", "result", job) == ("ab", 2)
     assert sorted(path.read_text() for path in (tmp_path / "out").iterdir()) == ["a", "ab", "ba"]
     refused = site.funker("call", "look", "photo=@a", "photo=@b", cwd=tmp_path)
     assert "'photo' is given twice, but takes one file" in refused.stderr
@@ -193,6 +194,33 @@ def test_http_clients_upload_and_download(site: Site, function: str, data: bytes
 def test_two_uploads_for_one_file_are_refused(site: Site, function: str, tmp_path: Path) -> None:
     (path := tmp_path / "a.png").write_bytes(SMALL)
     assert site.curl(f"/function/{function}", *["-F", f"photo=@{path}"] * 2)[0] == 400
+
+
+@pytest.mark.parametrize("function", ["look", "typed"])
+@pytest.mark.parametrize(
+    "form", ["-F file=@{small}", "-F file=@{large}", "-F reply=digest", "-d reply=digest"]
+)
+def test_a_form_without_the_file_is_refused(site: Site, function: str, form: str, tmp_path: Path):
+    (small := tmp_path / "small").write_bytes(SMALL)
+    (large := tmp_path / "large").write_bytes(LARGE)
+    options = form.format(small=small, large=large).split()
+    assert site.curl(f"/function/{function}", *options)[0] in (400, 413)
+
+
+def test_a_file_that_resembles_a_form_is_a_file(site: Site) -> None:
+    reply = site.curl("/function/look", "--data-binary", "a=1&b=2")[1]
+    assert json.loads(reply)[2:] == facts(b"a=1&b=2")[2:]
+
+
+def test_a_repeated_upload_with_an_idempotency_key_is_one_job(site: Site, tmp_path: Path) -> None:
+    def submit(data: bytes) -> tuple[int, str]:
+        (path := tmp_path / "a.png").write_bytes(data)
+        options = ("-i", "-F", f"photo=@{path}", "-H", "Idempotency-Key: upload")
+        status, head = site.curl("/async-function/look", *options)
+        return status, head.decode().partition("location: ")[2].partition("\r")[0]
+
+    first = submit(SMALL)
+    assert (first[0], submit(SMALL), submit(b"other")[0]) == (202, first, 422)
 
 
 def test_an_upload_that_announces_too_much_is_refused_before_its_end(site: Site, tmp_path: Path):

@@ -203,3 +203,7 @@ def test_the_command_line_maps_lines_and_files(site: Site, tmp_path: Path) -> No
     again = site.funker.ok("jobs", "result", id, "--save-to", tmp_path / "out")
     assert [json.loads(line) for line in again.stdout.splitlines()] == printed
     assert {*(tmp_path / "out").iterdir()} == {*saved}
+    changed = site.funker("map", "part", *paths, "n=3", "--save-to", tmp_path / "out")
+    assert (changed.code, "photo.png exists with other content" in changed.stderr) == (2, True)
+    (tmp_path / "n=2").touch()
+    assert "both a file and an argument" in site.funker("map", "part", "n=2", cwd=tmp_path).stderr

@@ -63,14 +63,16 @@ def map_inputs(
     connect = files_connector(ctx.obj, router)
     arguments = [word for word in words or () if _is_argument(word)]
     paths = [word for word in words or () if not _is_argument(word)]
+    if ambiguous := next((word for word in arguments if Path(word).is_file()), None):
+        hint = f"For the file, write ./{ambiguous}. For the argument, use another directory."
+        raise UsageError(f"{ambiguous!r} is both a file and an argument", hint=hint)
     if words:
         inputs = _from_files(paths, arguments, file_parameters_of(ctx, function, router), connect)
     else:
         inputs = _from_lines()
     if not inputs:
-        raise UsageError(
-            "there are no inputs", hint="Name files, or pipe JSON Lines to the command."
-        )
+        hint = "Name files, or pipe JSON Lines to the command and give it no X=VALUE."
+        raise UsageError("there are no inputs", hint=hint)
     submit = partial(jobs_api.submit, function, retries=retries, idempotency_key=idempotency_key)
     requests = [submit(each.body, each.content_type) for each in inputs]
     group = groups.submit(requests, partial(send_request, ctx, router))

@@ -37,6 +37,8 @@ def read(body: bytes, parameters: Parameters) -> Any:
     names = _names(text)
     if not parameters.takes_positional:
         is_form = True
+    elif parameters.first in parameters.stored_files:  # `curl --data-binary` may send any file
+        is_form = "=" in text and not names.isdisjoint(parameters.names)
     elif "=" in text:
         is_form = bool(names) and (not sole_required or sole_required in names)
     else:  # a single word may be a flag or plain text

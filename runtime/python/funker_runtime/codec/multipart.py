@@ -60,7 +60,8 @@ def read(
     if not boundary or body.find(delimiter) < 0:
         return None
     fields = [*_fields(body, delimiter, parameters)]
-    if not parameters.accepts_fields({name for name, _ in fields}):
+    # A form is never the content of a `funker.File`, whatever its fields are called.
+    if not (parameters.stored_files or parameters.accepts_fields({name for name, _ in fields})):
         return None
     fields = [field for field in fields if field[1] is not _NO_FILE_SELECTED]
     if call.get("http"):
