@@ -100,8 +100,8 @@ def find_missing(engine: Engine, services: Iterable[Service]) -> list[MissingCom
     by_component = {components.component_of(service): service for service in services}
     return [
         component
-        for component in (_PROXY, "anchor")
-        if (service := by_component.get(component))
+        for name in (_PROXY, "anchor")
+        if (service := by_component.get(name))
         for component in missing_components(service, Services(engine).tasks(service), nodes)
     ]
 
