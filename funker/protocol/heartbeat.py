@@ -26,6 +26,15 @@ BYE_ACK_TIMEOUT_S = 0.3
 NEVER = float("inf")
 
 
+def next_multiple(now: float, interval_s: float) -> float:
+    """Return the next multiple of the interval, which is never more than one interval away.
+
+    A machine's processes share the monotonic clock, so timers that use this fire together. An idle
+    process spends most of its CPU time on waking up, and then does that less often.
+    """
+    return (now // interval_s + 1) * interval_s
+
+
 class Connected(Record):
     """A connection was established. The peer isn't necessarily a router."""
 
@@ -69,7 +78,9 @@ class SilenceTimeout:
 class RouterHeartbeat:
     """A replica's view of its router. Times are seconds on a monotonic clock."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, is_aligned: bool = False) -> None:
+        """`is_aligned` is for the controller. The PINGs of many replicas would come in bursts."""
+        self._is_aligned = is_aligned
         #: Whether the connection is up.
         self.is_up = False
         #: Sequence number of the current connection. Messages for an earlier one are stale.
@@ -137,7 +148,8 @@ class RouterHeartbeat:
         return epoch_changed or not pong.known
 
     def ping(self, now: float) -> Ping:
-        self._ping_at = now + PING_INTERVAL_S
+        aligned_at = next_multiple(now, PING_INTERVAL_S)
+        self._ping_at = aligned_at if self._is_aligned else now + PING_INTERVAL_S
         return Ping(number=0, echo=self._stamp)
 
     def due(self) -> float:

@@ -54,7 +54,7 @@ class BuiltinFunctionSession:
         self._ledger = CallLedger(
             self._identity, max_body=max_body, history_size=MAX_REMEMBERED_CALLS
         )
-        self._router = RouterHeartbeat()
+        self._router = RouterHeartbeat(is_aligned=True)
         self._calls: dict[str, _Call] = {}
         self._running = 0
         # When to send ACCEPT for a call that is still running, by call id, earliest first.

@@ -12,6 +12,7 @@ from hashlib import blake2b
 from itertools import chain, filterfalse
 
 from funker.protocol.call_record import CallRecord
+from funker.protocol.heartbeat import next_multiple
 from funker.protocol.key_permissions import is_reserved
 from funker.protocol.messages import (
     PROTOCOL,
@@ -644,7 +645,7 @@ class Router:
             for peer in peers:
                 peer.last_seen = now
                 peer.disconnected_at = peer.disconnected_at and now
-        self._sweep_at = now + SWEEP_INTERVAL_S
+        self._sweep_at = next_multiple(now, SWEEP_INTERVAL_S)
         self._stand_ins.on_sweep(now)
         if self._are_routes_confirmed != (now < self._routes_expire_at):
             self._are_routes_confirmed = not self._are_routes_confirmed

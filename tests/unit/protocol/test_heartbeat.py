@@ -16,6 +16,17 @@ def router():
     return router
 
 
+@pytest.mark.parametrize(
+    ("is_aligned", "now", "next_at"),
+    [(True, 100, 100.5), (True, 100.125, 100.5), (True, 100.5, 101), (False, 100.125, 100.625)],
+)
+def test_aligned_pings_coincide_and_are_never_rarer(is_aligned, now, next_at):
+    router = RouterHeartbeat(is_aligned=is_aligned)
+    router.connected(now)
+    router.ping(now)
+    assert router.due() == next_at
+
+
 def test_the_silence_timeout_doubles_up_to_a_limit_and_decays_with_each_pong(router):
     def timeout_s():
         router.connected(100)
