@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Page, expect
 
+from funker.telemetry.function_conditions import is_stopped
 from tests.journeys.conftest import LocalPlatform
 from tests.journeys.hosting import until_status
 from tests.ports import free_port
@@ -89,6 +90,24 @@ def test_a_browser_gets_a_loading_page_during_a_cold_start_and_then_the_app(
     go.with_name("new").rename(go)
     expect(page.get_by_role("alert")).to_contain_text("This app can't start.")
     expect(page.get_by_role("status")).to_be_hidden()
+
+
+@pytest.mark.parametrize(
+    ("name", "options"),
+    [("fixed", ("--replicas", "1")), ("pinned", ("--min", "0", "--idle", "1s"))],
+)
+def test_a_browser_is_told_that_an_app_is_stopped_and_gets_the_app_once_it_runs(
+    local_platform, deploy, page: Page, name, options
+):
+    url = deploy(name, *options)
+    if name == "pinned":  # so that only the pin changes, and no replica
+        until_status(local_platform, name, lambda app: not app.replicas and not app.wanted)
+    local_platform.funker.ok("scale", f"{name}=0")
+    until_status(local_platform, name, lambda app: not app.replicas and is_stopped(app))
+    assert page.goto(url, wait_until="commit").status == 503
+    expect(page.get_by_role("status")).to_contain_text("This app is stopped.")
+    local_platform.funker.ok("scale", f"{name}=1")
+    expect(page).to_have_title("shop")
 
 
 @pytest.mark.parametrize(("name", "query"), [("bare", ""), ("search", "?a=b&copy=%22")])

@@ -19,6 +19,8 @@ from funker.gateway.response.error_filter import ErrorFilter
 from funker.gateway.response.from_outcome import hint_for
 from funker.protocol.errors import DeadlineExceeded, Unauthorized
 from funker.protocol.messages import Error
+from funker.protocol.status import FunctionStatus
+from funker.telemetry.function_conditions import is_stopped
 from funker.telemetry.proxy_stats import NO_RESERVATIONS, STALE_ACCESS
 
 #: How long a request waits before the page is shown. A page that only flashes is worse than a
@@ -36,27 +38,30 @@ class ColdStartPage(RequestHandler):
         incoming: IncomingRequest,
         request: Request,
         pool: ReservationPool,
-        start_s: float | None,
+        status: FunctionStatus,
     ) -> None:
-        """`start_s` is the duration of the app's last cold start, if known."""
         self.is_waiting = True
         self._incoming = incoming
         self.request = request
         self._pool = pool
-        self._start_s = start_s
+        self._status = status
         self._filter_task: asyncio.Task[None] | None = None
         self._reload_html = html_pages.reload_section(incoming.head.query)
 
     def start(self) -> None:
         waited_s = (time.time_ns() - self.request.started) / 1e9
+        start_s = self._status.start_s
         headers = [
             (b"content-type", html_pages.HTML.encode()),
-            (b"retry-after", b"%d" % math.ceil(max((self._start_s or 0) - waited_s, 1))),
+            (b"retry-after", b"%d" % math.ceil(max((start_s or 0) - waited_s, 1))),
             (b"x-accel-buffering", b"no"),  # nginx would otherwise buffer the page until it ends
             *html_pages.HEADERS,
         ]
         name = self.request.target.function
-        page = html_pages.cold_start(name, waited_s=waited_s, start_s=self._start_s).encode()
+        if is_stopped(self._status):
+            page = html_pages.stopped(name).encode()
+        else:
+            page = html_pages.cold_start(name, waited_s=waited_s, start_s=start_s).encode()
         # Not 200, or caches and search engines would mistake this page for the app.
         self._incoming.write(
             self._incoming.begin_response(503, headers) + self._incoming.serializer.chunk(page)

@@ -38,6 +38,7 @@ from funker.protocol.affinity import affinity_id
 from funker.protocol.call_record import MAX_PATH_CHARS
 from funker.protocol.errors import DeadlineExceeded, FunctionTimeout, ReplicaLost
 from funker.protocol.messages import Error
+from funker.telemetry.function_conditions import is_stopped
 from funker.telemetry.proxy_stats import NO_RESERVATIONS, STALE_ACCESS, RequestRecord
 
 if TYPE_CHECKING:
@@ -161,9 +162,11 @@ class ProxyRequest(RequestHandler):
             return
         self.request.request_id = error.id or self.request.request_id
         if error.code == DeadlineExceeded.code and self._is_starting():
-            error = error.replace(
-                message=f"the app is starting: {error.message}", hint=_COLD_START_HINT
-            )
+            if is_stopped(self._cache.function_for(self.request.target).status):
+                error = error.replace(message=f"the app is stopped: {error.message}")
+            else:
+                message = f"the app is starting: {error.message}"
+                error = error.replace(message=message, hint=_COLD_START_HINT)
         self._send_error(error)
 
     def _is_starting(self) -> bool:
@@ -177,9 +180,9 @@ class ProxyRequest(RequestHandler):
         is_navigation = request.is_page_view and user_agents.is_navigation(request.client_headers)
         if not (is_navigation and self._is_starting()):
             return False
-        start_s = self._cache.function_for(request.target).status.start_s
+        status = self._cache.function_for(request.target).status
         self.is_waiting = False
-        self._connection.start_handler(ColdStartPage(self._incoming, request, self._pool, start_s))
+        self._connection.start_handler(ColdStartPage(self._incoming, request, self._pool, status))
         # Only after the page has queued, or the pending reservation request would be cancelled.
         self._pool.prune_waiters()
         if self._trace is not None:

@@ -72,6 +72,14 @@ def cold_start(name: str, *, waited_s: float, start_s: float | None) -> str:
     )
 
 
+def stopped(name: str) -> str:
+    """Return the page of an app that no request starts, without its end."""
+    return page_head(f"{name} is stopped") + (
+        f'<section role="status"><h1>{escape(name)}</h1>'
+        "<p>This app is stopped. The page reloads when it runs again.</p></section>"
+    )
+
+
 def reload_section(query: bytes) -> bytes:
     """Return the end of the cold start page, which makes the browser repeat its request.
 
