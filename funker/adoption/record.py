@@ -25,6 +25,8 @@ class AdoptionRecord(NamedTuple):
     started: Mapping[str, float] = {}
     #: A hash of the labels by which a Traefik may select it, as they were last seen.
     selectors: str = ""
+    #: Identifies its latest rollback. The default is for those up to release 0.4.0.
+    rollback_id: str = "0"
 
     @classmethod
     def from_json(cls, fields: Mapping[str, Any]) -> AdoptionRecord:

@@ -21,5 +21,5 @@ export function date(at) {
   return `${day(at)}${year === today.getFullYear() ? "" : ` ${year}`}, ${hour(at)}`;
 }
 
-// Returns a condition's message, with its UTC time converted to the user's time zone.
-export const localMessage = ({ says, at }) => (at ? says.replace(/\d\d:\d\d UTC$/, hour(at)) : says);
+// Returns a condition's message, and any time of the condition in the user's time zone.
+export const localMessage = ({ kind, says, at }) => (at ? `${says} ${kind === "awake" ? "until" : "since"} ${hour(at)}` : says);

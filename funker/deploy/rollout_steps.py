@@ -99,10 +99,8 @@ def restore_stack(fleet: Fleet, record: RolloutRecord, now: float) -> RolloutRec
         return record.end("failed", f"{record.reason}; the rollback has failed: {error.message}")
     if withheld is None:
         return record.end("failed", f"{record.reason}; the previous version is no longer known")
-    problem, _, details = record.reason.partition(": ")
-    reason = f"{problem}, so the previous version is back: {details}"
     restored = replace(record, id=record.fallback, started=now, fallback="", last_good="")
-    return restored.end("rolled_back", _with_notes(reason, describe_withheld(withheld)))
+    return restored.end("rolled_back", _with_notes(record.reason, describe_withheld(withheld)))
 
 
 def _stored(backend: RolloutRecords, record: RolloutRecord) -> RolloutRecord | None:

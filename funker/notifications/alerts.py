@@ -136,7 +136,11 @@ def on_restored(state: State, now: float) -> State:
 def on_observation(state: State, observation: Observation, now: float) -> State:
     present = {problem.key: problem for problem in observation.problems}
     resolved = [alert for alert in state.alerts if alert.phase == Phase.RESOLVED]
-    active = {alert.problem.key: alert for alert in state.alerts if alert.phase != Phase.RESOLVED}
+    active = {
+        observation.current_keys.get(alert.problem.key, alert.problem.key): alert
+        for alert in state.alerts
+        if alert.phase != Phase.RESOLVED
+    }
     vanished = [alert for key, alert in active.items() if key not in present]
     for key, problem in present.items():
         active.setdefault(key, Alert(problem, Phase.PENDING, _began_at(problem, vanished, now)))

@@ -7,9 +7,10 @@ reports it stops responding, so an observation records which components have res
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from enum import Enum, auto
+from itertools import chain
 from typing import NamedTuple
 
 from funker.admin.dashboard_api import FailedJobCounts, FailureCount
@@ -30,8 +31,8 @@ from funker.telemetry.function_conditions import (
 MAX_REPORT_AGE_S = 15.0
 #: A problem's text is truncated to this length, so that five fit into Discord's 2000 characters.
 MAX_TEXT_CHARS = 300
-#: The length of a rollback's description in its key. A change would repeat saved alerts.
-_ROLLBACK_SUBJECT_CHARS = 165
+#: The length of a rollback's message in its key, up to release 0.4.0.
+_FORMER_ROLLBACK_CHARS = 165
 
 
 class Source(Enum):
@@ -69,8 +70,8 @@ class ProblemKey(NamedTuple):
     #: Empty for the controller.
     function: str
     kind: str
-    #: Distinguishes problems of the same kind, such as two lost nodes.
-    subject: str = ""
+    #: As in `Condition`.
+    instance: str = ""
 
     @property
     def is_lost_node(self) -> bool:
@@ -111,6 +112,8 @@ class Observation(NamedTuple):
     without_success: Mapping[str, int] = {}
     #: False if there are so many failed jobs that a function's may not have been counted.
     has_all_failed_jobs: bool = True
+    #: The keys of problems, by the keys under which they were saved up to release 0.4.0.
+    current_keys: Mapping[ProblemKey, ProblemKey] = {}
 
     @property
     def is_complete(self) -> bool:
@@ -159,7 +162,8 @@ def observe(status: Status) -> Observation:
     # A router doesn't miss a gateway that was already down when the router started.
     gateway_age_s = router.uptime_s if router.gateway_age_s is None else router.gateway_age_s
     router = replace(router, gateway_age_s=gateway_age_s if status.has_gateway else None)
-    problems += map(_controller_problem, diagnose_controller(router))
+    of_controller = diagnose_controller(router)
+    problems += map(_controller_problem, of_controller)
     functions = _monitored_functions(router)
     conditions = status.conditions or diagnose_functions(functions, reports=router.conditions)
     for name, function in functions.items():
@@ -175,8 +179,21 @@ def observe(status: Status) -> Observation:
     distinct = {problem.key: problem for problem in problems}
     is_partial = bool(status.failed_jobs and status.failed_jobs.get("is_partial"))
     return Observation(
-        [*distinct.values()], sources, without_success, has_all_failed_jobs=not is_partial
+        [*distinct.values()],
+        sources,
+        without_success,
+        has_all_failed_jobs=not is_partial,
+        current_keys=dict(_current_keys(chain(of_controller, *conditions.values()))),
     )
+
+
+def _current_keys(conditions: Iterable[Condition]) -> Iterator[tuple[ProblemKey, ProblemKey]]:
+    """Up to release 0.4.0, a saved key had the message in place of the instance."""
+    for condition in conditions:
+        if condition.instance:
+            key = ProblemKey(condition.subject, condition.kind, condition.instance)
+            length = _FORMER_ROLLBACK_CHARS if condition.kind == "rollback" else None
+            yield key._replace(instance=condition.message[:length]), key
 
 
 def is_current(age_s: float | None) -> bool:
@@ -212,13 +229,10 @@ def _monitored_functions(router: RouterStatus) -> dict[str, FunctionStatus]:
 
 
 def _controller_problem(condition: Condition) -> Problem:
-    subject = (
-        condition.message if condition.kind in ("node", "disk", "address", "certificates") else ""
-    )
     # A remedy is never truncated, because a part of a command may do something else.
     remedy = f": {one_line(condition.hint)}" if condition.hint else ""
     says = shortened(condition.message, max(MAX_TEXT_CHARS - len(remedy), MAX_TEXT_CHARS // 2))
-    return Problem(ProblemKey("", condition.kind, subject), says + remedy)
+    return Problem(ProblemKey("", condition.kind, condition.instance), says + remedy)
 
 
 def _function_problems(
@@ -227,10 +241,9 @@ def _function_problems(
     version = function.version or 0
     for condition in conditions:
         text = shortened(f"{name}: {condition.message}")
-        if condition.kind == "rollback":
-            yield Problem(
-                ProblemKey(name, "rollback", condition.message[:_ROLLBACK_SUBJECT_CHARS]), text
-            )
+        # During an upgrade, the previous release reports a saved rollback without its instance.
+        if condition.kind == "rollback" and condition.instance:
+            yield Problem(ProblemKey(name, "rollback", condition.instance), text)
         elif condition.level == "bad" and condition.kind != "jobs":  # that count may be stale
             yield Problem(ProblemKey(name, condition.kind), text, condition.cause, version)
 

@@ -83,6 +83,7 @@ CauseKind = Literal[
     "image",  # its image is gone
     "wake",  # why a new replica couldn't start now
     "volume",  # the same, if the reason is a volume. Calls needn't wait then
+    "failed_wake",  # the same, if the reason is that its last start has failed
     "advisory",  # a problem with its settings, or what limits an adopted service
     "unprotected",  # a volume could be lost while it has no replica
     "unchecked",  # the same, but only until the volume's holder has started
@@ -90,7 +91,7 @@ CauseKind = Literal[
 #: The causes of missing replicas, the most telling first.
 SHORTAGES: tuple[CauseKind, ...] = ("last_start", "exiting", "missing", "scaling")
 #: The causes that would keep a call from getting a new replica.
-OBSTACLES: tuple[CauseKind, ...] = ("volume", "wake")
+OBSTACLES: tuple[CauseKind, ...] = ("volume", "wake", "failed_wake")
 #: The causes that keep no replica from starting.
 WARNINGS: tuple[CauseKind, ...] = ("advisory", "unprotected")
 
@@ -118,8 +119,10 @@ class Condition(NamedTuple):
     median_ms: float | None = None
     #: The baseline p50 latency.
     was_ms: float | None = None
-    #: The Unix time with which the message ends, in UTC. 0 if it has none.
+    #: The Unix time until which it is `awake`, or since which it is `recovering`. 0 if it has none.
     at: float = 0.0
+    #: Distinguishes a subject's conditions of the same kind, as the name of a lost node does.
+    instance: str = ""
     #: The message for those who may not see `cause`, or else the call's error that it quotes. Empty
     #: if it has neither. Not in the JSON.
     redacted: str = ""

@@ -465,6 +465,8 @@ class Probed(Message, kind="PROBED"):
 
     task: str
     problem: str = ""
+    #: The problem is that the task's address doesn't respond at all.
+    unreachable: bool = False
 
 
 class Provided(Message, kind="PROVIDED"):

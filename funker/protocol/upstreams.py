@@ -25,8 +25,6 @@ UNCONFIRMED_ROUTES_TIMEOUT_S = 20.0
 #: Traefik's provider for swarm services in version 2, and in version 3.
 DOCKER_PROVIDER = "docker"
 SWARM_PROVIDER = "swarm"
-#: How the problem of a task begins if its address doesn't respond at all.
-UNREACHABLE = "the gateway can't reach its port"
 
 #: The kinds of `Verdict`. Traefik has loaded a copy of the routes that works without a task.
 CLEARED = "cleared"

@@ -559,8 +559,11 @@ class _FunctionState:
 
 
 def _rollout_entry(records: Sequence[RolloutRecord]) -> dict[str, Any]:
-    rollbacks = [record.summary for record in records if record.outcome == "rolled_back"]
-    entry = {"rolled_back": rollbacks[0] if rollbacks else ""}
+    entry = {"rolled_back": ""}
+    if rollback := next((record for record in records if record.outcome == "rolled_back"), None):
+        # A stack's versions have no numbers.
+        rollback_id = str(rollback.version or rollback.started)
+        entry = {"rolled_back": rollback.summary, "rollback_id": rollback_id}
     return {**entry, "rollout": records[0].to_status()} if records else entry
 
 

@@ -21,12 +21,14 @@ JOB_STORE_FULL = Condition(
     "disk",
     "the disk of the job store is nearly full",
     "free some space, or lower FUNKER_JOBS_KEEP_SIZE to keep fewer jobs",
+    instance="jobs",
 )
 REGISTRY_FULL = Condition(
     "bad",
     "disk",
     "the disk of the registry is nearly full",
     "free some space, or lower FUNKER_IMAGES_KEEP to keep fewer images",
+    instance="registry",
 )
 
 

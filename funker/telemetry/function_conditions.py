@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from datetime import UTC, datetime
 from typing import get_args
 
 from funker.protocol.conditions import (
@@ -117,7 +116,8 @@ def diagnose_functions(
         conditions += _check_kept_awake(state)
         conditions += check_warnings(state.conditions, conditions)
         if state.rolled_back:
-            conditions.append(Condition("note", "rollback", one_line(state.rolled_back)))
+            rollback = Condition("note", "rollback", one_line(state.rolled_back))
+            conditions.append(rollback._replace(instance=state.rollback_id or ""))
         if waiting_jobs := awaiting.get(name):
             jobs = _waiting(waiting_jobs, "job")
             conditions.append(Condition("note", "answers", f"{jobs} for a signal"))
@@ -138,18 +138,6 @@ def check_warnings(causes: Iterable[Condition], found: Sequence[Condition]) -> l
     if not messages or any(condition.kind in ("start", "crash") for condition in found):
         return []
     return [Condition("note", "warning", f"Warning: {'; '.join(map(one_line, messages))}")]
-
-
-def local_message(condition: Condition) -> str:
-    """Return the message, with its time in the local time zone."""
-    if not condition.at:
-        return condition.message
-    local_time = f"{datetime.fromtimestamp(condition.at, UTC).astimezone():%H:%M}"
-    return condition.message.removesuffix(_utc_time(condition.at)) + local_time
-
-
-def _utc_time(at: float) -> str:
-    return f"{datetime.fromtimestamp(at, UTC):%H:%M} UTC"
 
 
 def start_failure(state: FunctionStatus) -> str:
@@ -186,7 +174,8 @@ def _check_start(state: FunctionStatus, missing_image: str) -> Iterator[Conditio
         yield Condition("bad", "start", f"Can't wake: {obstacle}")
     elif reason := one_line(start_failure(state)):
         # For an adopted service, this names the last version that has served.
-        detail = f"; {obstacle}" if obstacle and reason not in obstacle else ""
+        other = one_line(message_of(state.conditions, "volume", "wake"))
+        detail = "" if other in ("", reason) else f"; {other}"
         yield Condition("bad", "start", f"Can't start: {reason}{detail}")
     elif _is_start_overdue(state):
         yield Condition("bad", "start", "No replica is ready, so calls get no response")
@@ -401,7 +390,7 @@ def _recovered_at(
 
 def _check_recovery(latency: Latency, at: float) -> Iterator[Condition]:
     is_own = latency.recovered_at == at and not latency.is_slower
-    suffix = f". Recovering since {_utc_time(at)}"
+    suffix = ". Recovering"
     if is_own:
         message = f"Was slow in version {latency.slow_version}{suffix}"
         yield Condition("note", "recovering", message, at=at)
@@ -454,8 +443,7 @@ def _check_kept_awake(state: FunctionStatus) -> Iterator[Condition]:
     if not (state.sleeps and state.wanted and state.scaling):
         return
     if until := state.scaling.get("held_until"):
-        message = f"Kept awake by `funker wake` until {_utc_time(until)}"
-        yield Condition("note", "awake", message, at=until)
+        yield Condition("note", "awake", "Kept awake by `funker wake`", at=until)
     if hours := state.scaling.get("awake_hours"):
         yield Condition("note", "awake", f"In its awake hours: {hours}")
     idle_cores = state.scaling.get("idle_cores")

@@ -92,7 +92,10 @@ def test_an_outage_is_reported_although_each_of_its_symptoms_is_brief():
 
 
 def test_a_rollback_has_one_time(quiet):
-    quiet.run(MINUTE, status(tax=FAILING, pay=replace(WORKING, rolled_back="Rolled back")))
+    quiet.run(
+        MINUTE,
+        status(tax=FAILING, pay=replace(WORKING, rolled_back="Rolled back", rollback_id="2")),
+    )
     quiet.run(HOUR, status(tax=FAILING))
     assert lines(quiet) == [(6, "Problem: pay: Rolled back (at 00:02 UTC)")]
 

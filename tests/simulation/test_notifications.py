@@ -173,8 +173,8 @@ def test_open_problems_are_repeated_together_once_a_day(simulation: Simulation) 
 
 
 def test_each_rollback_is_reported_once_and_never_resolved(simulation: Simulation) -> None:
-    simulation.run(STEP_S, status(pay=replace(WORKING, rolled_back="Rolled back from version 2")))
-    simulation.run(STEP_S, status(pay=replace(WORKING, rolled_back="Rolled back from version 4")))
+    for id, message in (("2", "Rolled back"), ("2", "In other words"), ("4", "Rolled back")):
+        simulation.run(STEP_S, status(pay=replace(WORKING, rolled_back=message, rollback_id=id)))
     simulation.run(HOUR, status())
     assert simulation.notified() == [BEGAN, BEGAN]
     assert not simulation.state.alerts

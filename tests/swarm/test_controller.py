@@ -284,7 +284,8 @@ def test_a_stack_s_version_that_cannot_load_is_rolled_back(
         time.sleep(0.1)
     while funker("call", *call[1:]).stdout != "5\n":
         assert time.monotonic() < deadline
-    assert "the previous version is back: ModuleNotFoundError" in funker.ok("ls").stderr
+    rollback = "Rolled back: its new version can't be loaded: ModuleNotFoundError"
+    assert rollback in funker.ok("ls").stderr
     docker_command("stack", "rm", stack)
 
 

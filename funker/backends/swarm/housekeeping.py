@@ -74,7 +74,8 @@ class LostNodes:
         for name, since in sorted(self._since.items()):
             message = f"the node {name} is down, and its replicas don't count"
             hint = f"bring it back. If it is lost for good: `docker node rm {name}`"
-            yield Condition("bad", "node", message, hint).aged_by(snapshot.now - since)
+            lost = Condition("bad", "node", message, hint, instance=name)
+            yield lost.aged_by(snapshot.now - since)
 
 
 class Cleanup:

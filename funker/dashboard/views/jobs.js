@@ -121,7 +121,7 @@ function Job({ job, reload }) {
   return html`
     <li>
       <a href="#/function/${job.function}">${job.function}</a>
-      <span class="truncate ${hasFailed(job) ? "bad" : job.says.startsWith("can't") ? "slow" : "soft"}">${stateOf(job)}</span>
+      <span class="truncate ${hasFailed(job) ? "bad" : job.is_blocked ? "slow" : "soft"}">${stateOf(job)}</span>
       <span class="truncate"><a href="#/job/${job.id}">${input}<span class="soft">${job.error && ` · ${job.error.replace(/^function_error: /, "")}`}</span></a></span>
       <time title=${clock(at)}>${ago(at)}</time>
       ${job.awaits ? html`<a class="signal" href="#/job/${job.id}">Signal</a>` : html`<${JobAction} plain job=${job} reload=${reload} />`}

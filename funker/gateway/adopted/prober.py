@@ -16,13 +16,14 @@ import ssl
 import string
 import time
 from collections.abc import Callable, Mapping
+from typing import NamedTuple
 from urllib.parse import quote, urljoin
 
 from funker.client.transport.event_loop import MIN_STATUS_INTERVAL_S, LoopTransport
 from funker.gateway.proxy.task_address import require_listed
 from funker.protocol.errors import CallError
 from funker.protocol.messages import Probed
-from funker.protocol.upstreams import PROBES_QUERY, UNREACHABLE, HealthCheck, ProbeTarget, Upstream
+from funker.protocol.upstreams import PROBES_QUERY, HealthCheck, ProbeTarget, Upstream
 
 #: Most servers don't have this path, so a 404 counts as ready.
 DEFAULT_PATH = "/_/health"
@@ -56,10 +57,17 @@ MAX_REDIRECTS = 5
 FINISH_TIMEOUT_S = 1.0
 #: Files that are this much older than a task's readiness are certain to count as part of its start.
 _FILE_CLOCK_MARGIN_S = 0.02
-_AWAITS_DOCKER = "its health check in Docker hasn't passed"
 
 _status_line = re.compile(rb"HTTP/1\.[01] (\d{3})").match
 _is_redirect = re.compile(rb"HTTP/1\.[01] 30[12378]").match
+
+
+class Failure(NamedTuple):
+    """Why a task isn't ready."""
+
+    problem: str
+    #: Its address doesn't respond at all.
+    is_unreachable: bool = False
 
 
 class Prober:
@@ -106,8 +114,8 @@ class Prober:
             check = HealthCheck.from_json(upstream.health_check)
             if time.monotonic() >= checked_at + check.interval_s:
                 checked_at = time.monotonic()
-                if problem := await check_health(target, upstream, check.timeout_s):
-                    self._router.report(Probed(task=task, problem=problem))
+                if failure := await check_health(target, upstream, check.timeout_s):
+                    self._report(task, failure)
 
     async def _probe_repeatedly(self, task: str) -> None:
         started_at = time.monotonic()
@@ -115,21 +123,25 @@ class Prober:
         while not self._targets[task].is_running and time.monotonic() < started_at + delay_s:
             await asyncio.sleep(MIN_INTERVAL_S)
         is_first = True
-        reported = ""
+        reported: Failure | None = None
         while True:
             target = self._targets[task]
             elapsed_s = time.monotonic() - started_at
             interval_s = min(max(MIN_INTERVAL_S, elapsed_s * _BACKOFF_RATIO), MAX_INTERVAL_S)
             if (upstream := self._upstreams().get(target.function)) is not None:
-                problem = await probe(target, upstream, MIN_CONNECT_TIMEOUT_S + 2 * interval_s)
+                failure = await probe(target, upstream, MIN_CONNECT_TIMEOUT_S + 2 * interval_s)
                 if is_first and not (target.is_running or target.is_stale):
-                    self._record_delay(target.function, next_interface_delay(delay_s, problem))
+                    self._record_delay(target.function, next_interface_delay(delay_s, failure))
                 is_first = False
-                if not problem or (problem != reported and elapsed_s > REPORT_AFTER_S):
-                    self._router.report(Probed(task=task, problem=problem))
-                    reported = problem
-                interval_s = interval_s if problem else REPEAT_INTERVAL_S
+                if not failure or (failure != reported and elapsed_s > REPORT_AFTER_S):
+                    self._report(task, failure)
+                    reported = failure
+                interval_s = interval_s if failure else REPEAT_INTERVAL_S
             await asyncio.sleep(interval_s)
+
+    def _report(self, task: str, failure: Failure | None) -> None:
+        problem, is_unreachable = failure or ("", False)
+        self._router.report(Probed(task=task, problem=problem, unreachable=is_unreachable))
 
     def _record_delay(self, service: str, delay_s: float) -> None:
         self._delays_s[service] = delay_s
@@ -137,27 +149,30 @@ class Prober:
             del self._delays_s[removed]
 
 
-def next_interface_delay(delay_s: float, problem: str) -> float:
+def next_interface_delay(delay_s: float, failure: Failure | None) -> float:
     """Return the delay for a service's next task, given the result of a first probe.
 
     The best time for that probe is after the interface is up, and before the server is ready.
     """
-    if problem.startswith(UNREACHABLE):
+    if failure is None:
+        return max(delay_s * _DELAY_DECREASE, INTERFACE_DELAY_S)
+    if failure.is_unreachable:
         return min(delay_s * _DELAY_INCREASE, MAX_INTERFACE_DELAY_S)
-    if problem:
-        return delay_s
-    return max(delay_s * _DELAY_DECREASE, INTERFACE_DELAY_S)
+    return delay_s
 
 
-async def probe(target: ProbeTarget, upstream: Upstream, connect_timeout_s: float) -> str:
-    """Send the readiness probe and any health check. Return why the server isn't ready, or ""."""
+async def probe(
+    target: ProbeTarget, upstream: Upstream, connect_timeout_s: float
+) -> Failure | None:
+    """Send the readiness probe and any health check. Return None if the server is ready."""
     if upstream.awaits_docker_check and not target.is_running:
+        awaits_docker = Failure("its health check in Docker hasn't passed")
         if not upstream.docker_check:
-            return _AWAITS_DOCKER
+            return awaits_docker
         check = HealthCheck.from_json(upstream.docker_check)
-        status, problem = await _request(target, upstream, check, connect_timeout_s)
+        status, failure = await _request(target, upstream, check, connect_timeout_s)
         if not 200 <= status < (300 if check.follows_redirects else 400):
-            return problem or _AWAITS_DOCKER
+            return failure or awaits_docker
     if not upstream.health_check or upstream.health_check["path"] != upstream.probe_path:
         host, slash, path = upstream.probe_path.partition("/")
         check = HealthCheck(
@@ -165,21 +180,25 @@ async def probe(target: ProbeTarget, upstream: Upstream, connect_timeout_s: floa
             headers={"host": host} if host else {},
             timeout_s=RESPONSE_TIMEOUT_S,
         )
-        status, problem = await _request(target, upstream, check, connect_timeout_s)
+        status, failure = await _request(target, upstream, check, connect_timeout_s)
         is_ready = status < 400 if upstream.probe_path else status not in _STARTING_STATUSES
-        if problem or not is_ready:
-            return problem or f"{check.path} returns status {status}"
-    return await check_health(target, upstream, connect_timeout_s) if upstream.health_check else ""
+        if failure or not is_ready:
+            return failure or Failure(f"{check.path} returns status {status}")
+    if upstream.health_check:
+        return await check_health(target, upstream, connect_timeout_s)
+    return None
 
 
-async def check_health(target: ProbeTarget, upstream: Upstream, connect_timeout_s: float) -> str:
-    """Perform Traefik's health check once. Return why it fails, or ""."""
+async def check_health(
+    target: ProbeTarget, upstream: Upstream, connect_timeout_s: float
+) -> Failure | None:
+    """Perform Traefik's health check once. Return None if it passes."""
     check = HealthCheck.from_json(upstream.health_check)
-    status, problem = await _request(target, upstream, check, connect_timeout_s)
+    status, failure = await _request(target, upstream, check, connect_timeout_s)
     # Traefik would follow a redirect, perhaps to another host, where the gateway must not go.
     is_redirect = 300 <= status < 400
     is_healthy = (status == check.status or is_redirect) if check.status else status < 400
-    return problem or ("" if is_healthy else f"{check.path} returns status {status}")
+    return failure or (None if is_healthy else Failure(f"{check.path} returns status {status}"))
 
 
 async def _request(
@@ -188,7 +207,7 @@ async def _request(
     check: HealthCheck,
     connect_timeout_s: float,
     redirects: int = 0,
-) -> tuple[int, str]:
+) -> tuple[int, Failure | None]:
     """Return the response's status, or 0 and why there is none."""
     port = check.port or upstream.port
     try:
@@ -197,9 +216,9 @@ async def _request(
         async with asyncio.timeout(connect_timeout_s):
             reader, writer = await asyncio.open_connection(target.address, port)
     except ConnectionRefusedError:
-        return 0, f"nothing listens on its port {port}"
+        return 0, Failure(f"nothing listens on its port {port}")
     except OSError:
-        return 0, f"{UNREACHABLE} {port}"
+        return 0, Failure(f"the gateway can't reach its port {port}", is_unreachable=True)
     next_path = ""
     try:
         async with asyncio.timeout(check.timeout_s):
@@ -215,11 +234,11 @@ async def _request(
     finally:
         writer.close()
     if (match := _status_line(line)) is None:
-        return 0, f"its port {port} sends no HTTP/1.1 response"
+        return 0, Failure(f"its port {port} sends no HTTP/1.1 response")
     if next_path and redirects < MAX_REDIRECTS:
         check = check._replace(path=next_path)
         return await _request(target, upstream, check, connect_timeout_s, redirects + 1)
-    return int(match[1]), ""
+    return int(match[1]), None
 
 
 async def _finish_response(reader: asyncio.StreamReader) -> dict[str, str]:

@@ -291,8 +291,8 @@ class Result(SingleJobRequest):
         if job.state == State.DONE and attached.should_reply(call, job.answer or b""):
             return attached.result(reply | {"content_type": job.answer_type}, job.answer or b"")
         reply |= serialize.result(job)
-        if job.state not in FINAL and (reason := jobs.describe(job)["says"]):
-            reply["says"] = reason
+        if job.state not in FINAL and (status := jobs.describe(job))["says"]:
+            reply |= {"says": status["says"], "is_blocked": status["is_blocked"]}
         return reply
 
 

@@ -49,6 +49,7 @@ def describe(
         "share": job.share,
         "awaits": job.awaits if job.state == State.WAITING else "",
         "progress": json.loads(job.progress) if job.progress else None,
+        "is_blocked": bool(obstacle),
         "says": obstacle or (f"waits for the job rate of {rate}" if rate else _activity(job)),
     } | ({"group_id": job.group_id, "group_index": job.group_index} if job.group_id else {})
 

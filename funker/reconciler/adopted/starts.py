@@ -5,12 +5,12 @@ Times are Unix times in seconds, because they are compared with those of tasks a
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from dataclasses import dataclass, field
 
 from funker.adoption.record import UNSEEN_START_S
 from funker.backends.models import AdoptedService, AdoptedTask
-from funker.protocol.upstreams import UNREACHABLE, ProbeResult
+from funker.protocol.upstreams import ProbeResult
 
 #: A running task whose probe hasn't passed after this long counts as a failed start.
 START_TIMEOUT_S = 120.0
@@ -98,15 +98,17 @@ class Starts:
                 return f"its task isn't ready: {start.probe.problem}"
         return ""
 
-    def unreachable(self, service: AdoptedService, unix: float) -> frozenset[str]:
-        """Return the IDs of the running tasks whose address has never responded."""
+    def unreachable(
+        self, service: AdoptedService, silent_tasks: Container[str], unix: float
+    ) -> frozenset[str]:
+        """Return those of the task IDs that run, and whose address has never responded."""
         return frozenset(
             task.id
             for task in service.tasks
             if (start := self._starts.get(task.id)) is not None
             and start.was_seen
             and not start.was_ready
-            and start.probe.problem.startswith(UNREACHABLE)
+            and task.id in silent_tasks
             and task.is_running
             and unix >= task.state_since + UNREACHABLE_TIMEOUT_S
         )

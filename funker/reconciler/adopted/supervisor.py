@@ -34,7 +34,7 @@ from funker.backends.models import (
     InspectedContainer,
     Rollback,
 )
-from funker.protocol.conditions import SHORTAGES, Condition, causes, message_of
+from funker.protocol.conditions import OBSTACLES, SHORTAGES, Condition, causes, message_of
 from funker.protocol.status import FunctionStatus, RouterStatus
 from funker.protocol.upstreams import TRAEFIK_DISCOVERY_S, ProbeResult
 from funker.reconciler.adopted import new_version
@@ -145,6 +145,8 @@ class Supervisor:
         self._dependents: dict[str, list[str]] = {}
         #: The Unix time of the router's latest status.
         self._unix = 0.0
+        #: The IDs of the tasks whose address doesn't respond to the gateway.
+        self._silent_tasks = frozenset[str]()
         #: The latest reading of each query.
         self.readings: Mapping[str, Reading] = {}
         #: Whether the engine is unreachable, so that the tasks may have changed.
@@ -181,6 +183,7 @@ class Supervisor:
     def on_status(self, router: RouterStatus, now: float, unix: float) -> list[str]:
         """Record the reply to a snapshot. Return the services that the router needs news of."""
         self._unix = unix
+        self._silent_tasks = frozenset(router.unreachable_tasks or ())
         probes = {task: ProbeResult(*fields) for task, fields in (router.probes or {}).items()}
         gateway_age_s = router.uptime_s if router.gateway_age_s is None else router.gateway_age_s
         probing_since = unix - router.uptime_s if gateway_age_s < GATEWAY_TIMEOUT_S else math.inf
@@ -230,7 +233,8 @@ class Supervisor:
         function = state.function
         record = state.record
         if not new_version.is_unproven(function, record):
-            state.record = record._replace(rolled_back=state.rollback_reason or record.rolled_back)
+            if reason := state.rollback_reason:
+                state.record = record._replace(rolled_back=reason, rollback_id=f"{self._unix:.0f}")
             state.rollback_reason = ""
         elif new_version.has_served(function, state.service, record, state.ready_tasks, self._unix):
             state.record = record._replace(
@@ -266,9 +270,9 @@ class Supervisor:
         return self._states[name].problem if name in self._states else ""
 
     def conditions(self, name: str) -> tuple[Condition, ...]:
-        """Return what limits the service. Its `wake` takes the place of the backend's."""
+        """Return what limits the service. Its obstacle takes the place of the backend's `wake`."""
         state = self._states[name]
-        return (*causes("advisory", state.problem), *causes("wake", self._wake_obstacle(state)))
+        return (*causes("advisory", state.problem), *self._wake_obstacle(state))
 
     def blocker(self, name: str) -> str:
         """Return why the service may not start or get requests, for the sake of data, or ""."""
@@ -283,27 +287,28 @@ class Supervisor:
         blocked = next(filter(self.blocker, service.settings.companions), "")
         return blocked and f"it needs {blocked}, which could start without its data"
 
-    def _wake_obstacle(self, state: _State) -> str:
-        """Return why a request would find no working task, or ""."""
+    def _wake_obstacle(self, state: _State) -> tuple[Condition, ...]:
+        """Return the first reason why a request would find no working task, if there is one."""
         if not state.is_woken_by_funker:
-            return ""
+            return ()
         if problem := self.blocker(state.name) or message_of(state.function.conditions, "wake"):
-            return problem
+            return causes("wake", problem)
         if self.is_stale:
-            return "the reconciler can't reach the engine"
+            return causes("wake", "the reconciler can't reach the engine")
         if state.is_unproven:
-            return new_version.unproven_problem(state.record)
+            return causes("wake", new_version.unproven_problem(state.record))
         if failure := state.record.start_failure:
-            return f"its last start has failed: {failure}"
+            return causes("failed_wake", f"its last start has failed: {failure}")
         for name in state.service.settings.companions:
             companion = self._states[name]
             if not (companion.is_woken_by_funker or companion.function.wanted):
-                return f"it needs {name}, which is stopped. Start it with `funker scale {name}=1`"
+                hint = f"Start it with `funker scale {name}=1`"
+                return causes("wake", f"it needs {name}, which is stopped. {hint}")
             no_node = message_of(companion.function.conditions, "wake")
-            problem = no_node or self._wake_obstacle(companion)
+            problem = no_node or message_of(self._wake_obstacle(companion), *OBSTACLES)
             if problem and not companion.function.running:
-                return f"it needs {name}, and {problem}"
-        return ""
+                return causes("wake", f"it needs {name}, and {problem}")
+        return ()
 
     def snapshot_fields(self, name: str) -> dict[str, Any]:
         """Return what the service's entry in the next snapshot has, unlike a function's."""
@@ -320,6 +325,7 @@ class Supervisor:
         return {
             "adopted": service.summary(),
             "rolled_back": state.record.rolled_back,
+            "rollback_id": state.record.rollback_id,
             **upstream_field(
                 service,
                 leaving=draining | self._misplaced_tasks(state),
@@ -518,7 +524,7 @@ class Supervisor:
     def _replacement(self, state: _State, current: int) -> SetReplicas | None:
         """Return the scale-down that stops only the tasks without a network, if there are any."""
         service = state.service
-        unreachable = state.starts.unreachable(service, self._unix)
+        unreachable = state.starts.unreachable(service, self._silent_tasks, self._unix)
         # A task that Traefik reaches directly may have data, although the gateway can't reach it.
         gets_no_requests = (
             state.routes.lead_to_gateway(service) and not state.routes.has_failed_over

@@ -309,6 +309,9 @@ class Router:
     def probe_results(self, unix_offset_s: float) -> dict[str, ProbeResult]:
         return self._stand_ins.probe_results(unix_offset_s)
 
+    def unreachable_tasks(self) -> list[str]:
+        return self._stand_ins.unreachable_tasks()
+
     def _is_overdue(self, now: float) -> bool:
         """Whether the reconciler hasn't confirmed the catalogue recently."""
         return self._is_catalogue_cached or self._names.is_overdue(now)
@@ -423,8 +426,8 @@ class Router:
             case Served(id=id, for_calls=False, body=body):
                 served = ProxyStats.from_json(body or b"")
                 self._calls.actions += self._reservations.on_served(peer, id, served, now)
-            case Probed(task=task, problem=problem) if self.access.acts_as_gateway(peer):
-                self._stand_ins.on_probed(task, problem, now)
+            case Probed() if self.access.acts_as_gateway(peer):
+                self._stand_ins.on_probed(message, now)
                 self.long_polls.changed(PROBES_QUERY, "")
             case Provided() if self.access.acts_as_gateway(peer):
                 self.providers.on_report(message, now)

@@ -17,7 +17,7 @@ from funker.gateway.api.metrics import RouterCollector
 from funker.images import runtime
 from funker.jobs.dashboard.overview import Overview
 from funker.notifications.problems import Status, observe
-from funker.protocol.conditions import CauseKind, Condition, ControllerKind, FunctionKind
+from funker.protocol.conditions import OBSTACLES, CauseKind, Condition, ControllerKind, FunctionKind
 from funker.protocol.errors import RouterUnavailable
 from funker.protocol.status import RouterStatus, WaitingJobs
 from funker.telemetry.controller_conditions import diagnose_controller
@@ -76,7 +76,7 @@ FUNCTION_CASES = {
     "backlog": Case({"queued": 9, "queued_jobs": 9, "waiting_s": 9.0}),
     "saturated": Case({"saturation": "each replica keeps a core busy"}),
     "unmeasured": Case({"scaling": {"cpu": 0.5}, "usage": {"unmeasured": {"node2": "no anchor"}}}),
-    "rollback": Case({"rolled_back": "Rolled back"}),
+    "rollback": Case({"rolled_back": "Rolled back", "rollback_id": "2"}),
     "warning": Case(reported(advisory="its grace is short")),
     "awake": Case({"sleeps": True, "scaling": {"awake_hours": "9-17"}}),
     "stopped": Case({"wanted": 0, "running": 0}),
@@ -208,7 +208,7 @@ async def test_a_condition_of_a_function_is_in_its_places(run_cli, set_status, m
         *((kind, {"running": 0}, "Can't start: X") for kind in ("missing", "exiting", "scaling")),
         *((kind, {}, "Warning: X") for kind in ("missing", "exiting", "scaling")),
         ("last_start", ASLEEP, "Can't start: X"),
-        *((kind, ASLEEP, "Can't wake: X") for kind in ("wake", "volume")),
+        *((kind, ASLEEP, "Can't wake: X") for kind in OBSTACLES),
         *((kind, {}, "Warning: X") for kind in ("advisory", "unprotected")),
     ],
 )
@@ -220,7 +220,7 @@ def test_a_cause_is_shown_as_a_failure_or_as_a_warning(run_cli, set_status, kind
     assert "warning: add: X\n" in err
     (item,) = json.loads(run_cli("inspect", "add")[1])
     assert item["warnings"] == ["X"]
-    assert item["live"]["problem"] == ("" if kind in ("wake", "volume") else "X")
+    assert item["live"]["problem"] == ("" if kind in OBSTACLES else "X")
 
 
 def test_a_silent_router_is_a_condition_of_the_controller_and_of_its_functions(

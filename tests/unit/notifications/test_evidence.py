@@ -87,7 +87,12 @@ CASES = [
     ("pay", "jobs", jobs(failed={"pay": LATEST}), f"1 failed job. Job {'4f' * 16}: OSError: no"),
     ("pay", "jobs", jobs(failed={"pay": LATEST | {"count": 3}}), "3 failed jobs. The latest is 4f"),
     ("pay", "jobs", jobs(failed={"pay": {"count": 1, "last_at": 5.0}}), "1 failed job"),
-    ("pay", "rollback", pay(rolled_back="Rolled back from 3 to 2"), "Rolled back from 3 to 2"),
+    (
+        "pay",
+        "rollback",
+        pay(rolled_back="Rolled back from 3 to 2", rollback_id="3"),
+        "Rolled back from 3 to 2",
+    ),
 ]
 
 

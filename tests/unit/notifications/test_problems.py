@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import json
+from dataclasses import replace
+
 import pytest
 
 from funker.names.environments import Environment
-from funker.notifications import messages, stored_state
+from funker.notifications import alerts, messages, stored_state
 from funker.notifications.alerts import Change, ChangeKind
 from funker.notifications.problems import MAX_TEXT_CHARS, Status, observe
 from funker.protocol.conditions import Condition, causes
@@ -22,7 +25,9 @@ def lines(status: Status) -> list[str]:
 
 
 def test_the_controller_and_causes_come_first() -> None:
-    nodes = [failure("node", f"the node {name} is down") for name in ("n2", "n3")]
+    nodes = [
+        failure("node", f"the node {name} is down")._replace(instance=name) for name in ("n2", "n3")
+    ]
     router = RouterStatus(
         functions=dict.fromkeys(("add", "order", "pay"), RUNNING), conditions=nodes
     )
@@ -42,13 +47,45 @@ def test_the_controller_and_causes_come_first() -> None:
 
 
 def test_repeated_rollbacks_of_a_function_take_one_line() -> None:
-    rollbacks = [Condition("note", "rollback", f"Rolled back from {n}") for n in range(12)]
+    rollbacks = [
+        Condition("note", "rollback", f"Rolled back from {n}", instance=str(n)) for n in range(12)
+    ]
     conditions = {"add": rollbacks, "pay": [Condition("bad", "start", "Can't start")]}
     router = RouterStatus(functions=dict.fromkeys(conditions, RUNNING))
     assert lines(Status(router, conditions=conditions)) == [
         "Problem: add: Rolled back from 11 (+11 earlier)",
         "Problem: pay: Can't start",
     ]
+
+
+@pytest.mark.parametrize("is_upgrading", [False, True])
+def test_alerts_that_release_0_4_0_has_saved_are_not_announced_again(is_upgrading: bool) -> None:
+    node = "the node n2 is down, and its replicas don't count"
+    rollback = "Rolled back from version 3 to 2: " + "x" * 200
+    details = {"text": "", "cause": "", "version": 0, "last_failure_at": 0, "absent_since": None}
+    delivered = {"phase": "firing", "began_at": 0, "receipts": {"chat": [60, 0, False]}}
+    saved = {
+        "format": 1,
+        "channels": {"chat": {"attempted_at": 60, "failures": 0}},
+        "alerts": [
+            {"key": key, **details, **delivered}
+            for key in (["", "node", node], ["pay", "rollback", rollback[:165]])
+        ],
+    }
+    lost = [
+        failure("node", node)._replace(instance="n2"),
+        failure("node", "the node n3 is down")._replace(instance="n3"),
+    ]
+    state = stored_state.decode(json.dumps(saved).encode())
+    for now in range(1000, 2000, 15):
+        # The router has the previous reconciler's report until the new one sends its own.
+        rollback_id = "" if is_upgrading and now < 1030 else "3"
+        pay = replace(RUNNING, rolled_back=rollback, rollback_id=rollback_id)
+        ages = {"uptime_s": 60, "snapshot_age_s": 1, "gateway_age_s": 1, "jobs_age_s": 1}
+        router = RouterStatus(functions={"pay": pay}, conditions=lost, **ages)
+        state = alerts.on_observation(state, observe(Status(router)), now)
+    (change,) = alerts.due_changes(state, "chat", now)
+    assert (change.kind, change.problem.key) == (ChangeKind.BEGAN, ("", "node", "n3"))
 
 
 def test_previews_are_left_out() -> None:

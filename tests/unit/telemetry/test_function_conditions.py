@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from funker.protocol.conditions import Condition
+from funker.protocol.conditions import Condition, causes
 from funker.protocol.status import FunctionStatus
 from funker.telemetry.function_conditions import check_unused, diagnose_functions
 from funker.telemetry.latency_regression import CallTotals, Latency, compare_latency, is_failing
@@ -226,6 +226,19 @@ def test_a_function_is_failing_only_with_enough_errors_and_a_high_enough_rate(
     assert is_failing(errors, calls) == is_bad
 
 
+@pytest.mark.parametrize(
+    ("obstacle", "expected"),
+    [
+        (causes("failed_wake", "its last start has failed: exit 1"), "Can't start: exit 1"),
+        (causes("volume", "exit 1"), "Can't start: exit 1"),
+        (causes("wake", "it hasn't served yet"), "Can't start: exit 1; it hasn't served yet"),
+    ],
+)
+def test_a_start_failure_names_an_obstacle_unless_that_is_the_same_failure(obstacle, expected):
+    status = FunctionStatus(wanted=1, conditions=(*causes("exiting", "exit 1"), *obstacle))
+    assert [each.message for each in diagnose_functions({"web": status})["web"]] == [expected]
+
+
 def test_slow_callers_are_shown_as_recovering_with_their_callee() -> None:
     latencies = {
         "price": Latency(slow_version=3, recovered_at=14 * 3600 + 240),
@@ -235,12 +248,12 @@ def test_slow_callers_are_shown_as_recovering_with_their_callee() -> None:
         "circle": Latency(True, spent={"circle": 80}),
     }
     conditions = diagnose_functions(dict.fromkeys(latencies, state()), latencies)
-    assert [(condition.level, condition.message) for (condition,) in conditions.values()] == [
-        ("note", "Was slow in version 3. Recovering since 14:04 UTC"),
-        ("note", "Was slow because of price. Recovering since 14:04 UTC"),
-        ("note", "Was slow because of checkout. Recovering since 14:04 UTC"),
-        ("slow", "Slow since version 4"),
-        ("slow", "Slow"),
+    assert [(each.level, each.message, each.at) for (each,) in conditions.values()] == [
+        ("note", "Was slow in version 3. Recovering", 14 * 3600 + 240),
+        ("note", "Was slow because of price. Recovering", 14 * 3600 + 240),
+        ("note", "Was slow because of checkout. Recovering", 14 * 3600 + 240),
+        ("slow", "Slow since version 4", 0),
+        ("slow", "Slow", 0),
     ]
 
 

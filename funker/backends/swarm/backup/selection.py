@@ -77,11 +77,11 @@ def node_of(data: Data, homes: Homes, tasks: Sequence[Task]) -> Node | str:
         and record.homes
         and any(_is_at_home(data.source, each, tasks) for each in data.users)
     ):
-        problems = [homes.home_problem(record, home) for home in record.homes]
+        problems = [homes.home_problem(record, home, article="the") for home in record.homes]
         for home, problem in zip(record.homes, problems, strict=True):
             if not problem and (node := homes.node(home)):
                 return node
-        return problems[0].problem.replace("its", "the", 1) if problems[0] else "it has no home"
+        return problems[0].problem if problems[0] else "it has no home"
     if not (node_id := _latest(data, tasks)):
         allowed = homes.allowed(data.users[0]["Spec"])
         if len(allowed) != 1:

@@ -52,7 +52,7 @@ def _report(
     copies = (found | ((record.copies | record.incomplete) & unknown)) - {*own}
     if not (users or found or copies) and record.node_ids & names.keys() <= listed.keys():
         return None
-    findings = (homes.home_problem(record, home) for home in record.homes)
+    findings = (homes.home_problem(record, home, article="the") for home in record.homes)
     problem = next(filter(None, findings), None)
     status = "ok" if record.homes else "each node has its own"
     if move := next((move for move in homes.moves if source in move.sources), None):
@@ -75,7 +75,7 @@ def _report(
         copy_ages={name: record.describe_copy(name) for name in sorted(copies)},
         incomplete=tuple(sorted(copies & record.incomplete)),
         status=status,
-        problem=str(problem).replace("its", "the", 1) if problem and users else "",
+        problem=str(problem) if problem and users else "",
         constraint=constraint_for(record.key) if record.homes else "",
     )
 

@@ -268,11 +268,16 @@ class Homes:
         return None
 
     def home_problem(
-        self, record: VolumeRecord, home: Home, spec: ServiceSpec | None = None
+        self,
+        record: VolumeRecord,
+        home: Home,
+        spec: ServiceSpec | None = None,
+        *,
+        article: str = "its",
     ) -> Finding | None:
         source, node = record.source, self.node(home)
         name = hostname(node) if node else home.hostname
-        data, command = f"its {describe(source)}", f"funker volume home {source}"
+        data, command = f"{article} {describe(source)}", f"funker volume home {source}"
         if node is None:
             fix = (
                 f"Run {restore_command(source)}. Without a backup, choose another copy with "

@@ -21,7 +21,18 @@ from hashlib import blake2b
 from funker.protocol.defaults import MAX_STREAM_DURATION_S
 from funker.protocol.flow_control import WINDOW_BYTES
 from funker.protocol.framing import framed
-from funker.protocol.messages import PROTOCOL, Bye, Call, Cancel, Message, More, Part, Ready, Result
+from funker.protocol.messages import (
+    PROTOCOL,
+    Bye,
+    Call,
+    Cancel,
+    Message,
+    More,
+    Part,
+    Probed,
+    Ready,
+    Result,
+)
 from funker.protocol.upstreams import (
     ProbeResult,
     ProbeTarget,
@@ -48,6 +59,7 @@ class _StandIn:
     ready_at: float | None = None
     #: Why the last probe or connection has failed.
     problem: str = ""
+    is_unreachable: bool = False
     #: The slots in its last READY. 0 unless it is serving.
     slots: int = 0
 
@@ -91,11 +103,11 @@ class StandIns:
         self._join_or_leave(stand_in)
         return stand_in
 
-    def on_probed(self, task: str, problem: str, now: float) -> None:
-        """Record a gateway's report on a task. It is ready unless there is a `problem`."""
-        if (stand_in := self._by_peer.get(_peer_of(task))) is not None:
-            stand_in.is_ready = not problem
-            stand_in.problem = problem
+    def on_probed(self, report: Probed, now: float) -> None:
+        if (stand_in := self._by_peer.get(_peer_of(report.task))) is not None:
+            stand_in.is_ready = not report.problem
+            stand_in.problem = report.problem
+            stand_in.is_unreachable = report.unreachable
             if stand_in.is_ready and stand_in.ready_at is None:
                 stand_in.ready_at = now
             self._join_or_leave(stand_in)
@@ -135,6 +147,9 @@ class StandIns:
             )
             for stand_in in self._by_peer.values()
         }
+
+    def unreachable_tasks(self) -> list[str]:
+        return [stand_in.task.id for stand_in in self._by_peer.values() if stand_in.is_unreachable]
 
     def problem(self, function: str) -> str:
         """Return why one of the service's running tasks isn't ready, or ""."""

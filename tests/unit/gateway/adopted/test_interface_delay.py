@@ -7,6 +7,7 @@ import pytest
 from funker.gateway.adopted.prober import (
     INTERFACE_DELAY_S,
     MAX_INTERFACE_DELAY_S,
+    Failure,
     next_interface_delay,
 )
 
@@ -15,12 +16,12 @@ def delay_after_wake_ups(count, *, interface_s, server_s, delay_s=INTERFACE_DELA
     """Return the delay, if each task has its interface and its server after these times."""
     for _ in range(count):
         if delay_s < interface_s:
-            problem = "the gateway can't reach its port 80"
+            failure = Failure("no response", is_unreachable=True)
         elif delay_s < server_s:
-            problem = "nothing listens on its port 80"
+            failure = Failure("nothing listens")
         else:
-            problem = ""
-        delay_s = next_interface_delay(delay_s, problem)
+            failure = None
+        delay_s = next_interface_delay(delay_s, failure)
     return delay_s
 
 

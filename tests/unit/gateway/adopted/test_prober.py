@@ -1,6 +1,7 @@
 """The readiness probe, against real sockets."""
 
 import asyncio
+import socket
 
 import pytest
 
@@ -23,7 +24,8 @@ def probe_server(response, target=TARGET, **settings):
     async def run():
         async with await asyncio.start_server(handle, "127.0.0.1", 0) as server:
             port = server.sockets[0].getsockname()[1]
-            return await probe(target, Upstream(port=port, **settings), 5)
+            failure = await probe(target, Upstream(port=port, **settings), 5)
+            return failure.problem if failure else ""
 
     return asyncio.run(run()), requests
 
@@ -49,7 +51,16 @@ def test_the_probe_has_the_service_s_host_name(probe_path, host):
 
 
 def test_a_closed_port_is_named():
-    assert "nothing listens" in asyncio.run(probe(TARGET, Upstream(port=free_port()), 5))
+    failure = asyncio.run(probe(TARGET, Upstream(port=free_port()), 5))
+    assert "nothing listens" in failure.problem
+    assert not failure.is_unreachable
+
+
+def test_a_task_whose_connection_times_out_is_unreachable():
+    with socket.create_server(("127.0.0.1", 0), backlog=0) as server:
+        address = server.getsockname()
+        with socket.create_connection(address):  # fills the backlog, so the next SYN is dropped
+            assert asyncio.run(probe(TARGET, Upstream(port=address[1]), 0.1)).is_unreachable
 
 
 def test_an_outdated_address_that_dns_does_not_list_gets_no_request():

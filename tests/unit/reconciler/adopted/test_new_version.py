@@ -86,6 +86,9 @@ def test_funker_does_only_the_rollback_that_swarm_would_have_done(version, state
     swarm.counts["web"] = 0
     assert swarm.run(30).writes == []
     assert ("exit 1" in swarm.entries["web"]["rolled_back"]) == is_rolled_back
+    rollback_id = swarm.entries["web"]["rollback_id"]
+    assert (rollback_id != "0") == is_rolled_back
+    assert swarm.run(10).entries["web"]["rollback_id"] == rollback_id
     assert cannot_wake(swarm) == ""
 
 

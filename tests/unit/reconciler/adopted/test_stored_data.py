@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from funker.adoption.record import UNSEEN_START_S, AdoptionRecord
-from funker.protocol.upstreams import UNREACHABLE, ProbeResult
+from funker.protocol.upstreams import ProbeResult
 from funker.reconciler.adopted.stored_data import RETRY_DELAY_S
 from funker.spec import ScalePolicy
 from tests.conditions import obstacle_of, problem_of
@@ -259,18 +259,19 @@ def test_a_deploy_that_starts_it_on_another_node_is_undone_unless_its_owner_mean
 
 
 @pytest.mark.parametrize(
-    ("problem", "router", "writes"),
+    ("is_unreachable", "router", "writes"),
     [
-        (f"{UNREACHABLE} 80", {}, [("web", 0), ("web", 1)] * 3),
-        (f"{UNREACHABLE} 80", {"provided": {"web": 5}}, []),
-        ("nothing listens on its port 80", {}, []),
+        (True, {}, [("web", 0), ("web", 1)] * 3),
+        (True, {"provided": {"web": 5}}, []),
+        (False, {}, []),
     ],
 )
 def test_a_task_that_only_the_gateway_would_use_is_replaced_if_it_has_no_network(
-    problem, router, writes
+    is_unreachable, router, writes
 ):
     swarm = Swarm(web=WEB).run(30)
-    swarm.probes = {f"t{number}": ProbeResult(problem=problem) for number in range(1, 9)}
+    swarm.probes = {f"t{number}": ProbeResult(problem="it fails") for number in range(1, 9)}
+    swarm.router |= {"unreachable_tasks": [*swarm.probes] if is_unreachable else []}
     swarm.load["web"] = {"queued": 1}
     swarm.run(2).writes.clear()
     swarm.router |= router

@@ -50,10 +50,7 @@ def test_a_new_version_that_cannot_be_loaded_is_rolled_back_once():
     record = judged(with_stable_version("one"), "two", 20, failing("ImportError: x"))
     assert rollback_target(record) == "one"
     record = restored(record, 21)
-    summary = (
-        "Rolled back: its new version can't be loaded, so the previous version is back: "
-        "ImportError: x"
-    )
+    summary = "Rolled back: its new version can't be loaded: ImportError: x"
     # The router learns of the old replicas a moment later.
     for now, status in ((22, failing("ImportError: x")), (23, SERVING), (60, LOOPING)):
         record = judged(record, "one", now, status)

@@ -23,8 +23,9 @@ _POLL_INTERVAL_S = 1.0
 
 
 def conditions(engine: Engine, sync: Service) -> list[Condition]:
-    problem = _problem(engine, sync, task_request.get)
-    return [Condition("bad", "certificates", problem, f"see {_logs(sync)}")] if problem else []
+    if problem := _problem(engine, sync, task_request.get):
+        return [Condition("bad", "certificates", problem, f"see {_logs(sync)}", instance="copies")]
+    return []
 
 
 def wait(engine: Engine) -> None:

@@ -80,11 +80,12 @@ def outages(
 ) -> Iterator[Condition]:
     """Yield a condition for each home node that isn't in `running_on`. Pure."""
     label = homes.label_of(service)
-    is_gateway = components.component_of(service) == "gateway"
+    component = components.component_of(service)
+    is_gateway = component == "gateway"
     count, wanted = len(label.nodes(nodes)), desired_replicas(service["Spec"]) or 0
     if not is_gateway and count < wanted:
         why = f"Caddy has {count} of {wanted} nodes for HTTPS"
-        yield Condition("bad", "address", why, "`funker up` chooses others")
+        yield Condition("bad", "address", why, "`funker up` chooses others", instance="caddy")
     for node in label.nodes(nodes):
         if node["ID"] in running_on:
             continue
@@ -101,7 +102,8 @@ def outages(
         address = "the gateway's address" if is_gateway else "the HTTPS address"
         # Only a restart needs the delay of the warning, which begins again with each reconciler.
         age_s = DOWN_THRESHOLD_S if node_state(node) in ("down", "drain") else 0.0
-        yield Condition("bad", "address", f"{address} on {name} is down", hint, age_s=age_s)
+        why = f"{address} on {name} is down"
+        yield Condition("bad", "address", why, hint, age_s=age_s, instance=f"{component}/{name}")
 
 
 def _tasks_hint(service: Service) -> str:
@@ -154,11 +156,12 @@ class AddressKeeper:
         issuer = controller.get("caddy-issuer")
         if issuer and not homes.running_tasks(Services(engine).tasks(issuer)):
             why = "certificates are neither ordered nor renewed, because the issuer is down"
-            reports.append(Condition("bad", "certificates", why, _tasks_hint(issuer)))
+            hint = _tasks_hint(issuer)
+            reports.append(Condition("bad", "certificates", why, hint, instance="issuer"))
         now = time.monotonic()
-        began_at = {report.message: since for report, since in self._problems.items()}
+        began_at = {report.instance: since for report, since in self._problems.items()}
         self._problems = {
-            report._replace(age_s=0.0): min(began_at.get(report.message, now), now - report.age_s)
+            report._replace(age_s=0.0): min(began_at.get(report.instance, now), now - report.age_s)
             for report in reports
         }
 

@@ -219,6 +219,14 @@ def test_only_the_proxy_port_reaches_an_adopted_service_and_nothing_else(peer, f
     assert message in error.message
 
 
+def test_a_task_counts_as_unreachable_until_the_next_report():
+    router = AdoptingRouter(TASK_1)
+    router.receive(GATEWAY, Probed(task="t1", problem="no response", unreachable=True))
+    assert router.core.unreachable_tasks() == ["t1"]
+    router.receive(GATEWAY, Probed(task="t1", problem="nothing listens"))
+    assert router.core.unreachable_tasks() == []
+
+
 def test_no_replica_can_join_as_an_adopted_service_and_only_gateways_report_probes():
     router = AdoptingRouter(TASK_1)
     router.receive(CLIENT, Probed(task="t1"))

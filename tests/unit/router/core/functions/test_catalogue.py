@@ -69,6 +69,7 @@ def test_a_snapshot_is_parsed_into_a_catalogue_and_the_functions_status_fields()
     assert reported_fields(reports, "shop_add") == reported | {
         "updating": False,
         "rolled_back": "",
+        "rollback_id": "",
         "rollout": {},
         "adopted": {},
         "access_tag": tag,
@@ -122,7 +123,13 @@ def test_missing_fields_have_defaults_and_unknown_fields_are_ignored() -> None:
     expected |= {"nodes_without_data": []}
     expected |= {"http": {}, "triggers": {}, "created": 0.0, "version": 0}
     expected |= {"sleeps": False, "rollout": {}, "adopted": {}, "access_tag": tag}
-    expected |= {"timeout_s": 0.0, "digest": "", "updating": False, "rolled_back": ""}
+    expected |= {
+        "timeout_s": 0.0,
+        "digest": "",
+        "updating": False,
+        "rolled_back": "",
+        "rollback_id": "",
+    }
     expected |= {"usage": {}, "sleep_memory": 0, "saturation": ""}
     expected |= {"names": (), "policy": policy, "scaling": None}
     assert reported_fields(reports, "add") == expected
