@@ -186,7 +186,8 @@ async def test_a_condition_of_a_function_is_in_its_places(run_cli, set_status, m
     (trouble,) = troubles
     assert trouble["subject"] == "add"
     row = run_cli("ls", "-o", "wide")[1].splitlines()[1]
-    assert trouble["says"].removesuffix("00:01 UTC") in row
+    assert trouble["says"] in row
+    assert bool(re.search(r" (since|until) \d\d:\d\d", row)) == bool(trouble["at"])
 
     conditions = {"add": [*map(Condition.from_json, entry["troubles"])]}
     assert [each.message for each in conditions["add"]] in ([], [trouble["says"]])
