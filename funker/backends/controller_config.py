@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 
@@ -18,6 +18,7 @@ from funker.backends.controller_settings import (
 from funker.backup.scheduled import settings as backup_settings
 from funker.backup.scheduled.settings import LOGIN, BackupSettings, Login
 from funker.notifications import urls
+from funker.spec.parse.values import SpecError
 
 _TRAEFIK = "FUNKER_TRAEFIK"
 #: Let's Encrypt refuses the email addresses of these domains.
@@ -75,12 +76,17 @@ class ControllerConfig:
         """The MTU that an option demands of existing networks, too, or else 0."""
         return self.mtu if "FUNKER_MTU" in self.given else 0
 
-    def warnings(self) -> Iterator[str]:
-        """Yield the problems of the settings that don't keep the controller from starting."""
+    def require_usable_email(self) -> None:
+        """Raise `SpecError` if Let's Encrypt would refuse the address, and issue no certificate."""
         email = self.settings.get("FUNKER_EMAIL", "")
         has_https = self.settings.get("FUNKER_HTTPS") == "1"
-        if has_https and not self.settings.get("FUNKER_ACME") and email.endswith(_REFUSED_DOMAINS):
-            yield f"Let's Encrypt refuses {email}, and then no function gets a certificate"
+        is_example = email.lower().endswith(_REFUSED_DOMAINS)
+        if has_https and is_example and not self.settings.get("FUNKER_ACME"):
+            raise SpecError(
+                "--email",
+                f"Let's Encrypt refuses {email}, so no function would get a certificate",
+                hint="Pass your own address with `--email`.",
+            )
 
 
 def parse_config(

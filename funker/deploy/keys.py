@@ -88,6 +88,11 @@ def create_key(
             f"{name} is the function of a preview, whose code would get the key's jobs",
             hint="Choose another name.",
         )
+    if spec and not new_key.key.may_serve(name):  # jobs identify a function's key by its name
+        raise NameTaken(
+            f"{name} is also a function, whose jobs the key could read and change",
+            hint="Choose another name.",
+        )
     backend.add_key(new_key.key)
     try:
         _wait_for_router(backend, new_key.key, is_known=True)
@@ -139,6 +144,15 @@ def replace_key(
             backend.replace_key(old)
         raise
     return new_key
+
+
+def require_no_key_named(backend: KeyStore, function: str) -> None:
+    """Raise `NameTaken` if a new function would share its jobs with a key of the same name."""
+    if (key := _stored(backend, function)) and not key.may_serve(function):
+        raise NameTaken(
+            f"{function} is also a key, which could read and change the function's jobs",
+            hint=f"Choose another name, or remove the key: `funker keys rm {function}`.",
+        )
 
 
 def _stored(backend: KeyStore, name: str) -> Key | None:

@@ -1,4 +1,4 @@
-"""Warnings about a function that can be deployed, but won't work as its author expects."""
+"""Finds where a function's source won't work with its settings as its author expects."""
 
 from __future__ import annotations
 
@@ -16,12 +16,31 @@ from funker.images.source.reader import Source
 from funker.images.source.unconverted_parameters import unconverted_parameters
 from funker.mcp.tool_schema import omitted_keywords, provider_warnings
 from funker.spec import FunctionConfig, FunctionSpec
+from funker.spec.parse.values import SpecError
 from funker.spec.signature import LABEL as SIGNATURE
 from funker.spec.signature import MAX_LABEL_CHARS, Signature
 from funker.spec.signature import read as read_signature
 
 #: Matches the usual words in the command of a background worker.
 _suggests_worker = re.compile(r"(?<![a-z])(worker|celery|sidekiq|consumer|daemon)(?![a-z])").search
+
+
+def require_schedulable(
+    config: FunctionConfig, source: Source | None, built: FunctionConfig | FunctionSpec
+) -> None:
+    """Raise `SpecError` if the function has a schedule, and its handler requires arguments."""
+    if source is None or not config.triggers.schedule or unreadable_decorator(source):
+        return  # a decorator may provide the arguments
+    signature = read_signature(built.labels)
+    missing = missing_without_a_body(source)
+    if signature.schema and not signature.takes_body:  # a `Field(…)` may be required
+        missing = signature.schema.get("required", [])
+    if arguments := " and ".join(missing):
+        raise SpecError(
+            "schedule",
+            f"{built.name} needs {arguments}, and a schedule calls it without arguments",
+            hint=f"Give {arguments} a default.",
+        )
 
 
 def warnings_of(
@@ -66,8 +85,6 @@ def warnings_of(
             "/openapi.json and its MCP tool show those of its `def`. Declare what callers pass "
             "with `--parameter`"
         )
-    if config.triggers.schedule:
-        warnings += _missing_argument_warnings(name, source, signature)
     if signature.is_typed and not signature.schema and not config.parameters:
         warnings.append(
             f"{name} validates its arguments, but its tool has only an approximate schema: "
@@ -97,15 +114,6 @@ def _document_warnings(name: str, declared: Signature, published: Signature) -> 
             f"{name}: /openapi.json and its MCP tool leave out what isn't valid in its JSON "
             f"schema: {', '.join(omitted)}. Correct its annotations"
         )
-
-
-def _missing_argument_warnings(name: str, source: Source, signature: Signature) -> Iterator[str]:
-    missing = missing_without_a_body(source)
-    if signature.schema and not signature.takes_body:  # a `Field(…)` may be required
-        missing = signature.schema.get("required", [])
-    if arguments := " and ".join(missing):
-        problem = f"{name} needs {arguments}, and its schedule calls it without arguments"
-        yield f"{problem}: each run will fail. Give {arguments} a default"
 
 
 def _annotation_warnings(name: str, source: Source) -> Iterator[str]:

@@ -105,7 +105,7 @@ class Content(NamedTuple):
 
     def require_outside(self, source: Source) -> None:
         """Raise `FileError` if a secret's file, or the `.env` with its variable, is copied."""
-        from funker.images.dockerfiles.copied_paths import may_copy
+        from funker.images.files.copied_paths import may_copy
 
         key = "file" if "file" in self.origin else "environment"
         file = self.file or self._dotenv()

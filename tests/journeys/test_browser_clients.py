@@ -152,7 +152,7 @@ def test_only_an_allowed_origin_may_call_a_function_from_a_browser(
     local_platform.funker.ok(
         "deploy", source, "--isolation", "none", "--allow-origin", f"{origin}/"
     )
-    output = local_platform.funker.ok("keys", "create", "site", "--call", "double").stderr
+    output = local_platform.funker.ok("keys", "create", "visitor", "--call", "double").stderr
     url, token = (
         f"{local_platform.url}/function/double?x=21",
         "Bearer " + re.findall(r"funker_\S+", output)[0],

@@ -346,7 +346,9 @@ def test_a_project_s_worker_with_other_code_stops_too_and_starts_again(
     options = ["--file", file, "--registry", "127.0.0.1:1"]  # the local backend contacts none
     if has_key:
         app.funker.ok("up", "--remote-deploy")
-        key.write_text(app.funker.ok("keys", "create", app.name, "--call", DEPLOY).stdout)
+        key.write_text(
+            app.funker.ok("keys", "create", f"ci{next(_numbers)}", "--call", DEPLOY).stdout
+        )
         options += ["--key", key]
     for version in (1, 2):
         worker = {"source": str(other_source), "command": "python3 app.py work", "worker": True}

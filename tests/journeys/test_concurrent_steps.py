@@ -69,6 +69,11 @@ async def handle(do, ledger=""):
             await effect("car", failures=9, retries=5, no_retry=ValueError)
         except funker.StepFailed:
             return await asyncio.gather(effect("refund"), effect("release"))
+    if do == "mistake":
+        try:
+            await effect("never", no_retry="ValueError")
+        except TypeError as error:
+            return "classes" in str(error)
     if do == "retry":
         async def sibling():
             await effect("first", 0.1)
@@ -141,6 +146,11 @@ export default async ({do: what}, {step, sleep, waitFor, startChild}) => {
     return effect('car', 0, 9, {retries: 5, noRetry: RangeError})
       .catch(() => Promise.all([effect('refund'), effect('release')]))
   }
+  if (what === 'mistake') {
+    const unknown = await waitFor('a', {within: '1d', timeout: 1}).catch((error) => error.message)
+    return effect('never', 0, 0, {noRetry: 'RangeError'})
+      .catch((error) => error.message.includes('classes') && unknown.includes('no option timeout'))
+  }
   if (what === 'retry') {
     const sibling = effect('first', 0.1).then(() => effect('second'))
     const [fragile] = await Promise.allSettled([effect('fragile', 0, 1), sibling])
@@ -170,6 +180,7 @@ CASES = {
     "deadline": Case("late", "slow late"),
     "policy": Case("TimeoutError", "flaky flaky flaky hung"),
     "saga": Case(["refund", "release"], "flight hotel car refund release"),
+    "mistake": Case(True, ""),
     "retry": Case("fragile", "fragile first second fragile"),
     "children": Case([1, "failed", 0.25], ""),
     "cancel": Case("cancelled", "slow fallback"),

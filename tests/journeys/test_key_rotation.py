@@ -107,8 +107,8 @@ def test_the_jobs_of_a_removed_key_are_listed_and_can_be_finished(shop: Platform
         call_jobs_api_as(shop, successor, do="transfer", from_key="kiosk")
     )
     assert "may not see" in str(call_jobs_api_as(shop, successor, do="dependents", key="kiosk"))
-    warned = shop.funker.ok("keys", "create", "notify", "--call", "notify").stderr
-    assert "notify is also a function" in warned
+    refused = shop.funker("keys", "create", "notify", "--call", "notify")
+    assert (refused.code != 0, "notify is also a function" in refused.stderr) == (True, True)
     token_of(shop, "mailer", "--call", "notify")
     for to, message in (("mailer", "may not call order"), ("nobody", "there is no key nobody")):
         assert message in shop.funker("jobs", "transfer", transferred, "--to", to).stderr

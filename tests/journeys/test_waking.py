@@ -157,7 +157,7 @@ def handle(path):
     assert (refused.code, "--for 0" in refused.stderr) == (2, True)
 
 
-def test_a_hold_survives_a_restart_of_the_controller_and_can_be_shortened(platform, app):
+def test_a_hold_survives_a_restart_of_the_controller_and_is_never_shortened(platform, app):
     app.deploy("--public", *SLEEPS, *NO_WAKE)
     wait_until_asleep(platform, app.name)
     platform.funker.ok("wake", app.name, "--for", "1h")
@@ -170,7 +170,10 @@ def test_a_hold_survives_a_restart_of_the_controller_and_can_be_shortened(platfo
     assert "Kept awake by `funker wake` until" in status_in_ls(platform, app.name)
     (details,) = platform.funker.ok("inspect", app.name).json
     assert details["live"]["scaling"]["held_until"] == pytest.approx(time.time() + 3600, abs=300)
-    assert "replaces a longer hold" in platform.funker.ok("wake", app.name, "--for", "1s").stderr
+    held_until = platform.backend.held_until(app.name)
+    platform.funker.ok("wake", app.name, "--for", "1s")
+    assert platform.backend.held_until(app.name) == held_until
+    platform.funker.ok("wake", app.name, "--for", "0")
     wait_until_asleep(platform, app.name)
 
 

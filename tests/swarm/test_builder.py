@@ -364,7 +364,7 @@ def test_an_unusable_dockerfile_fails_with_the_cause_and_a_hint(
     assert hint in caught.value.hint
 
 
-def test_a_build_warns_of_secret_files_unless_the_dockerfile_s_ignore_file_excludes_them(
+def test_a_build_refuses_secret_files_unless_the_dockerfile_s_ignore_file_excludes_them(
     function, funker, name
 ):
     dockerfile = (
@@ -376,10 +376,12 @@ def test_a_build_warns_of_secret_files_unless_the_dockerfile_s_ignore_file_exclu
     ignore_files = {"Dockerfile.dockerignore": ".env\n", ".dockerignore": "prod.env\n"}
     directory = function(files | ignore_files)
 
-    built = funker.ok("build", directory, env=CLASSIC)
+    refused = funker("build", directory, env=CLASSIC)
+    assert refused.code == 2
+    assert f"Add the line `prod.env` to {directory}/Dockerfile.dockerignore" in refused.stderr
 
-    assert "function: prod.env. " in built.stderr
-    assert f"list them in {directory}/Dockerfile.dockerignore" in built.stderr
+    (directory / "Dockerfile.dockerignore").write_text(".env\n!prod.env\n")
+    built = funker.ok("build", directory, env=CLASSIC)
     assert f"warning: {directory}/Dockerfile:3: TARGETARCH is empty" in built.stderr
 
 

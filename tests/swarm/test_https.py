@@ -89,7 +89,7 @@ def test_functions_and_the_dashboard_get_certificates_from_the_configured_acme_s
     engine: DockerClient, funker: Funker, caddy: str, names: Names, tmp_path: Path
 ) -> None:
     image = {"FUNKER_CADDY_IMAGE": caddy}
-    values = {"ops@example.com": "ada@example.com", "funker.example.com": "funker.example"}
+    values = {"ops@example.com": "ada@shop.example", "funker.example.com": "funker.example"}
     _, words = checklist.command(checklist.section("One node", values))
     # The swarm remembers options of other modules. `stack_deploy` below would undo them, and so
     # restart the gateway for `--http`, or the reconciler for `--remote-deploy`.
@@ -137,7 +137,7 @@ def test_functions_and_the_dashboard_get_certificates_from_the_configured_acme_s
 
     before = tasks(engine), task_of(engine, "funker_caddy").container.id
     assert funker.ok("up").stdout == UNCHANGED
-    variables = {"FUNKER_ACME": DIRECTORY, "FUNKER_EMAIL": "ada@example.com"}
+    variables = {"FUNKER_ACME": DIRECTORY, "FUNKER_EMAIL": "ada@shop.example"}
     variables["FUNKER_PAGE_HOST"] = "funker.example"
     variables["FUNKER_CADDY_IMAGE"] = engine.images.get(caddy).id
     stack_deploy(engine, "compose.yaml", "compose.https.yaml", **variables)

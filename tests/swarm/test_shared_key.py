@@ -24,8 +24,9 @@ except funker.CallError as error:
 pytestmark = pytest.mark.usefixtures("control_plane")
 
 
-def test_the_shared_key_sees_only_its_own_jobs_and_no_records(funker, examples, start_caller, name):
-    funker.ok("deploy", examples / "add", name, "--replicas=1", "--record", "--schedule=@every 2s")
+def test_the_shared_key_sees_only_its_own_jobs_and_no_records(funker, tmp_path, start_caller, name):
+    (tmp_path / "handler.py").write_text("def handle(x=0, y=0): return x + y")
+    funker.ok("deploy", tmp_path, name, "--replicas=1", "--record", "--schedule=@every 2s")
     container = start_caller("funker").container
     key = funker.ok("keys", "shared").stdout
 

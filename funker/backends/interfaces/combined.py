@@ -60,6 +60,7 @@ class EnvironmentBackend(
 
 
 class DeployBackend(
+    KeyStore,
     RolloutBackend,
     EnvironmentBackend,
     ImageBuilder,

@@ -23,7 +23,6 @@ from funker.protocol.key_permissions import PREVIEW
 
 if TYPE_CHECKING:
     from funker.backends.interfaces.connections import Connector
-    from funker.backends.interfaces.function_reader import FunctionReader
     from funker.backends.interfaces.keys import KeyStore
     from funker.deploy.keys import NewKey
     from funker.protocol.key_permissions import Key
@@ -149,7 +148,6 @@ def create(
                 ttl_s=lifetime_s or 0.0,
                 deliver=deliver,
             )
-    _warn_of_name_clash(backend, new_key.key)
     if as_data({}, output_format):  # JSON and YAML output already contains the token
         return
     if key_file is None:
@@ -207,19 +205,6 @@ def _saving(text: str, path: Path, *, overwrite: bool) -> Iterator[None]:
         raise
 
 
-def _warn_of_name_clash(backend: FunctionReader, key: Key) -> None:
-    """Warn if a key is named after a function: jobs identify a function's key by that name."""
-    try:
-        is_function = backend.find(key.name).name == key.name
-    except FunkerError:  # the secret must still be printed
-        return
-    if is_function and not key.may_serve(key.name):
-        output.warn(
-            f"{key.name} is also a function. The key shares that function's jobs, which may call "
-            "only what both may call. Prefer another name"
-        )
-
-
 def _for_this_project(call: list[str]) -> list[str]:
     """Restrict a preview permission to the project in the current directory."""
     from funker.project.yaml_document import FileError
@@ -229,9 +214,9 @@ def _for_this_project(call: list[str]) -> list[str]:
         return call
     try:
         project = full_environment_name("preview/any", None).partition("/")[0]
-    except FileError:
-        output.warn(f"the key is for the previews of all projects. For one: {PREVIEW}:shop")
-        return call
+    except FileError as error:
+        hint = f"Name the project, as in `{PREVIEW}:shop`, or allow all with `'{PREVIEW}:*'`."
+        raise UsageError(f"{PREVIEW} needs a project: {error.message}", hint=hint) from None
     output.note(f"The key is for the previews of {project}.")
     return [f"{pattern}:{project}" if pattern == PREVIEW else pattern for pattern in patterns]
 

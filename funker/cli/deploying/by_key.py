@@ -20,7 +20,7 @@ from funker.deploy.deployer import config_from_image
 from funker.deploy.parallel import parallel_map
 from funker.deploy.pipeline import build_spec, open_source, require_no_build_settings
 from funker.deploy.request import DeployRequest, NewSettings
-from funker.deploy.source_warnings import warnings_of
+from funker.deploy.source_warnings import require_schedulable, warnings_of
 from funker.images.source.reader import Source
 from funker.progress_log import progress_prefix, report_note, report_progress, report_warning
 from funker.project import origins
@@ -147,6 +147,7 @@ class KeyTarget:
                 "registry", "the swarm needs a registry to get the image from", hint=hint
             )
         spec = build_spec(config, source, self._open_builder())
+        require_schedulable(config, source, spec)
         built = Built(
             image_name=spec.image_name,
             source=str(config.source),

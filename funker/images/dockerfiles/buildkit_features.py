@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from funker.images.dockerfiles.instructions import Instruction, parse_instructions
+from funker.images.files.dockerfile_instructions import Instruction, parse_instructions
 
 #: By instruction, the flags that give the same files as with BuildKit. `--link` only changes the
 #: caching, and `--keep-git-dir` only applies to repositories, which are refused.

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from funker.images.dockerfiles.instructions import parse_instructions
+from funker.images.files.dockerfile_instructions import parse_instructions
 from funker.images.plan import join_lines
 
 

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
-from funker.images.dockerfiles.instructions import Instruction, parse_instructions
+from funker.images.files.dockerfile_instructions import Instruction, parse_instructions
 from funker.spec.parse.interpolation import interpolate_variables
 from funker.spec.parse.values import SpecError
 

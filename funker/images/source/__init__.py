@@ -5,6 +5,7 @@ git                     opens a source, and fetches it if it is a git repository
 git_command             runs git and translates its errors
 git_cache               the on-disk cache of fetched repositories
 reader                  reads a directory or file into a `Source`
+copied_files            refuses files that look secret, and warns about a Dockerfile's context
 build_inputs            finds the files of build options, and reads build secrets
 entrypoint              detects the handler or program that a replica runs
 workspaces              finds the workspace files and local packages that a function needs

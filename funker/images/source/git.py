@@ -14,14 +14,16 @@ from __future__ import annotations
 import contextlib
 import difflib
 import os
+import re
 import time
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
-from functools import partial
 from pathlib import Path
 
 from funker.images.errors import SourceError
+from funker.images.files.selection import text_of
 from funker.images.source.address import Git, parse_source_address
+from funker.images.source.copied_files import check_copied_files, copied_files
 from funker.images.source.git_cache import COMMIT, Checkout, RepositoryCache
 from funker.images.source.git_command import (
     FETCH_TIMEOUT_S,
@@ -34,6 +36,9 @@ from funker.images.source.git_command import (
 from funker.images.source.reader import Source, name_of, read_source
 from funker.progress_log import report_progress, report_warning
 from funker.spec.parse.build_options import NO_OPTIONS, BuildOptions
+
+#: Matches the directory of a submodule in `.gitmodules`.
+_SUBMODULE_PATH = re.compile(r'^\s*path\s*=\s*"?(.+?)"?\s*$', re.MULTILINE)
 
 
 class NoSuchRef(SourceError):
@@ -62,7 +67,20 @@ def open_source(
     `SourceError` or `SpecError` for an invalid source.
     """
     address = _parse_local_first(src)
-    read = partial(read_source, handler=handler, runtime=runtime, command=command, options=options)
+
+    def read(path: str | Path, *, name: str | None, within: Path | None = None) -> Source:
+        source = read_source(
+            path,
+            name=name,
+            handler=handler,
+            runtime=runtime,
+            command=command,
+            within=within,
+            options=options,
+        )
+        warnings = check_copied_files(source, is_committed=within is not None)
+        return replace(source, warnings=(*source.warnings, *warnings))
+
     if isinstance(address, Git):
         root, subject = checkout(address, update=update)
         source = _read(address, root, name=name or address.name, read=read)
@@ -116,8 +134,6 @@ def _fetch(address: Git, cache: RepositoryCache, cached: Checkout | None) -> Che
         subject = cached.subject
     if cached is not None and commit == cached.commit:
         report_progress(f"{address} is up to date (commit {commit[:10]})")
-    elif (cache.path(commit) / ".gitmodules").exists():
-        report_warning(f"the submodules of {address.repository} are not fetched")
     newest = Checkout(commit, time.time(), subject)
     cache.record(newest, repository=address.repository, ref=address.ref)
     return newest
@@ -217,8 +233,25 @@ def _read(address: Git, root: Path, *, name: str, read: Callable[..., Source]) -
         raise SourceError(message, hint=hint) from exc
     # Packages in other directories of the repository may also contain links.
     _check_inside(address, root, {file.path: file.location for file in source.files})
+    _require_no_submodule(address, root, source)
     warnings = (warning.replace(str(root), address.repository) for warning in source.warnings)
     return replace(source, warnings=tuple(warnings))
+
+
+def _require_no_submodule(address: Git, root: Path, source: Source) -> None:
+    """Raise `SourceError` if the build would get the empty directory of a submodule."""
+    if not (listing := root / ".gitmodules").is_file():
+        return
+    _check_inside(address, root, {listing.name: listing})
+    submodules = {root / path for path in _SUBMODULE_PATH.findall(text_of(listing))}
+    for file in copied_files(source):
+        is_listed = file.kind == "directory" and file.location in submodules
+        if is_listed and not any(file.location.iterdir()):
+            raise SourceError(
+                f"{address}: {file.path} is a submodule, which Funker doesn't fetch",
+                hint="Run `git clone --recurse-submodules`, and deploy that directory. If the "
+                "function doesn't need the submodule, list it in .dockerignore.",
+            )
 
 
 def _check_links(address: Git, root: Path, path: Path) -> None:

@@ -14,7 +14,6 @@ from functools import partial
 from pathlib import Path
 
 from funker.images.errors import SourceError
-from funker.images.files.copy_warnings import context_warnings, copy_warnings
 from funker.images.files.dockerignore import DOCKERIGNORE, ignore_file_of
 from funker.images.files.left_out import Context, is_private
 from funker.images.files.secret_files import REGISTRY_CONFIGS
@@ -191,7 +190,7 @@ def read_source(
     name = check_name(name or name_of(location))
 
     def read_directory(dockerfile: Path | None, ignore_file: Path, *, may_detect: bool) -> Source:
-        with _read_errors():
+        with read_errors():
             own = location / "Dockerfile"
             is_detected = may_detect and os.path.lexists(own) and not own.is_dir()
             context = Context.COMMITTED if within else Context.WORKING_TREE
@@ -228,7 +227,7 @@ def read_source(
                 warnings=(*source.warnings, *notices),
             )
 
-    with _read_errors():
+    with read_errors():
         dockerfile = _named_dockerfile(options.dockerfile, location, within)
         ignore_file = ignore_file_of(location, dockerfile)
     source = read_directory(dockerfile, ignore_file, may_detect=not options.static)
@@ -239,7 +238,8 @@ def read_source(
 
 
 @contextmanager
-def _read_errors() -> Iterator[None]:
+def read_errors() -> Iterator[None]:
+    """Translate the errors of reading a source's files into `SourceError`."""
     try:
         yield
     except OSError as exc:
@@ -301,8 +301,7 @@ def _with_dockerfile(
     steps = recipe.Recipe(command=entry.command, needs_node=is_node) if entry.command else None
     tree = Tree({file.path: file for file in files})
     source = _source(location, name, entry, tree, options, steps=steps)
-    notices = (*source.warnings, *context_warnings(location, files))
-    return replace(source, dockerfile_path=dockerfile, build=None, warnings=notices)
+    return replace(source, dockerfile_path=dockerfile, build=None)
 
 
 def _source(
@@ -340,7 +339,7 @@ def _source(
         build_command=steps.build_command,
         needs_node=steps.needs_node,
         requested_versions=_requested_versions(tree, entry, steps),
-        warnings=(*steps.warnings, *copy_warnings(files)),
+        warnings=steps.warnings,
         variables=steps.variables,
         check=steps.check,
         runtime=entry.runtime,

@@ -6,8 +6,8 @@ import re
 import shlex
 from typing import NamedTuple
 
-from funker.images.dockerfiles.instructions import Instruction
 from funker.images.dockerfiles.stages import instructions_of_image
+from funker.images.files.dockerfile_instructions import Instruction
 from funker.images.languages.python_packages import LAUNCHER_PATTERN
 from funker.project.detection.app import DEFAULT_PORT, App, Files, port_in
 

@@ -226,17 +226,19 @@ def test_hooks_of_the_users_template_are_not_run(fetch, repository, tmp_path):
     assert not (tmp_path / "ran").exists()
 
 
-def test_submodules_are_ignored_with_a_warning(fetch, repository, tmp_path, progress):
+def test_a_submodule_is_refused_unless_it_is_excluded(fetch, repository, tmp_path):
     other = Repository(tmp_path / "other")
     other.commit({"x.py": ""})
     allow = ("-c", "protocol.file.allow=always")
     repository.git(*allow, "submodule", "--quiet", "add", other.address, "vendor")
     repository.commit({})
 
-    source = fetch(repository.address)
+    for _ in ("fetched", "cached"):
+        with pytest.raises(SourceError, match="vendor is a submodule"):
+            fetch(repository.address)
 
-    assert "vendor/x.py" not in [file.path for file in source.files]
-    assert progress[-1] == f"warning: the submodules of {repository.address} are not fetched"
+    repository.commit({".dockerignore": "vendor"})
+    assert "vendor" not in [file.path for file in fetch(repository.address, update=True).files]
 
 
 # Caching

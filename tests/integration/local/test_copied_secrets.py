@@ -10,7 +10,7 @@ import pytest
 from tests.command_line import FUNKER
 from tests.ports import free_port
 
-WARNING = "files that may hold secrets are copied into the function: tls.key. "
+REFUSAL = "files that may hold secrets would be copied into the function: tls.key"
 LISTING = "import os\ndef handle(): return os.listdir()\n"
 PROJECT = """
 name: site
@@ -36,12 +36,19 @@ def output_on_a_terminal(words, *, env, cwd):
     return " ".join(shown.decode().split())
 
 
-def test_a_project_deploy_leaves_out_its_dotenv_and_names_other_secrets(shared_machine):
+def test_a_project_deploy_leaves_out_its_dotenv_and_refuses_other_secrets(shared_machine):
     source = shared_machine.write(LISTING, "site", _env="PAY_TOKEN=made-up\n", funker_yaml=PROJECT)
     (source / "tls.key").write_text("00ff")
+    refused = shared_machine.funker("deploy", cwd=source)
+    assert (refused.code, REFUSAL in refused.stderr) == (2, True)
+
+    (source / ".dockerignore").write_text("!tls.key\n")
+    (source / "packages.txt").write_text("curl\n")
     # The spinner would shorten a progress message to one line, and then erase it.
-    assert WARNING in output_on_a_terminal(["deploy"], env=shared_machine.environ, cwd=source)
+    shown = output_on_a_terminal(["deploy"], env=shared_machine.environ, cwd=source)
+    assert "the local backend doesn't install curl; install them yourself" in shown
     assert {".env", "tls.key"} & {*shared_machine.call("site")} == {"tls.key"}
+    (source / ".dockerignore").unlink()
 
     (source / ".gitignore").write_text("*.key\n")
     assert "tls.key" not in shared_machine.funker.ok("deploy", cwd=source).stderr
@@ -75,14 +82,14 @@ def test_run_leaves_out_the_same_files(command):
     assert command.run("run", source, "--call", "{}").code == 0
 
 
-def test_dev_warns_when_a_secret_appears_and_not_after_each_edit(command):
+def test_dev_refuses_a_secret_that_appears_and_goes_on_without_it(command):
     source = command.write(LISTING)
     process = command.start("dev", source)
     (source / "tls.key").write_text("00ff")
-    command.wait_for_stderr(WARNING, "is up again")
+    command.wait_for_stderr(REFUSAL)
+    (source / "tls.key").unlink()
     command.write(f"{LISTING}# edited\n")
-    command.wait_for_stderr("is up again", times=2)
-    assert command.stderr.count(WARNING) == 1
+    command.wait_for_stderr("is up again")
     process.terminate()
     command.wait_for_exit(process)
 
@@ -96,6 +103,13 @@ def test_a_dockerfiles_own_ignore_file_applies(command, encoding):
     done = command.run("run", source, "--call", "{}")
     assert "handler.py" in done.json
     assert ".env" not in done.stdout + done.stderr
+
+
+def test_a_snapshot_is_checked_for_files_that_its_dockerfile_would_not_copy(command):
+    source = command.write("FROM a\nCOPY public .\n", file="Dockerfile")
+    (source / "tls.key").write_text("00ff")
+    refused = command.run("run", source, "--command", "ls", "--call", "{}")
+    assert (refused.code, REFUSAL in refused.stderr) == (2, True)
 
 
 def test_exclude_is_refused_except_for_a_command_in_development(command):

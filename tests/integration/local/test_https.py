@@ -202,13 +202,14 @@ def test_https_stays_until_it_is_turned_off(https: Https) -> None:
     https.until_served("shop.localhost")
     assert https.machine.funker.ok("up", "--no-https", env={"FUNKER_BACKEND": "local"})
     assert https.get("shop.localhost").returncode == 7, "nobody listens"
-    assert https.up("--email", "ada@example.com")[-1].startswith("functions have HTTPS")
+    assert https.up("--email", "ada@shop.example")[-1].startswith("functions have HTTPS")
     https.until_served("shop.localhost")
 
 
-def test_up_warns_of_an_email_address_that_gets_no_certificate(https: Https) -> None:
+def test_up_refuses_an_email_address_that_gets_no_certificate(https: Https) -> None:
     variables = {"FUNKER_BACKEND": "local", **https.ports}
-    done = https.machine.funker.ok("up", "--email", "ada@example.com", env=variables)
+    done = https.machine.funker("up", "--email", "ada@example.com", env=variables)
+    assert done.code == 2
     assert "Let's Encrypt refuses ada@example.com" in done.stderr
 
 

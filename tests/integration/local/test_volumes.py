@@ -86,12 +86,11 @@ def test_a_deploy_refuses_other_mounts(machine, mount):
     assert (refused.code, "only named volumes" in refused.stderr) == (2, True)
 
 
-def test_a_deploy_warns_of_a_target_that_can_t_be_mounted(machine):
+def test_a_deploy_refuses_a_target_that_would_stay_this_machine_s_directory(machine):
     machine.up()
-    deployed = machine.funker.ok("deploy", machine.write(COUNTER), "--mount=source=a,target=/tmp")
-    assert "the volume a isn't at /tmp" in deployed.stderr
-    assert machine.call(path="$FUNKER_VOLUME_TMP/calls.db") == 1
-    assert (machine.root / "volumes/a/calls.db").exists()
+    refused = machine.funker("deploy", machine.write(COUNTER), "--mount=source=a,target=/tmp")
+    assert (refused.code, "the volume a can't be mounted at /tmp" in refused.stderr) == (1, True)
+    assert machine.backend.deployed() == {}
 
 
 def launch(script, mounts, *, has_namespaces=True):

@@ -1,8 +1,11 @@
-"""The warnings about the settings of a `funker up`."""
+"""The email address of a `funker up`."""
+
+from contextlib import nullcontext
 
 import pytest
 
 from funker.backends.controller_config import parse_config
+from funker.spec.parse.values import SpecError
 
 EXAMPLE = {"FUNKER_HTTPS": "1", "FUNKER_EMAIL": "ada@example.com"}
 OWN_CA = {"FUNKER_ACME": "https://ca.example.com"}
@@ -21,8 +24,9 @@ OWN_CA = {"FUNKER_ACME": "https://ca.example.com"}
         (EXAMPLE, {}, {"FUNKER_EMAIL": "ada@shop.test"}, False),
     ],
 )
-def test_an_example_email_address_gets_a_warning_if_it_goes_to_let_s_encrypt(
+def test_an_example_email_address_is_refused_if_it_goes_to_let_s_encrypt(
     backend, saved, environ, overrides, is_refused
 ):
     config = parse_config(backend, saved=saved, environ=environ, overrides=overrides)
-    assert ("Let's Encrypt refuses ada@" in "".join(config.warnings())) == is_refused
+    with pytest.raises(SpecError, match="Encrypt refuses ada@") if is_refused else nullcontext():
+        config.require_usable_email()

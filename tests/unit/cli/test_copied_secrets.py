@@ -1,4 +1,4 @@
-"""Each command that copies a source names its secret files. The table runs without a backend.
+"""Each command that copies a source refuses its secret files. The table runs without a backend.
 
 `run`, `dev` and terminals are in `tests/integration/local/test_copied_secrets.py`, and images in
 `tests/swarm/test_builder.py`.
@@ -9,12 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from funker.backends.errors import DeployFailed
-from funker.cli import output
 from tests.unit.deploy.key_transport import controller  # noqa: F401
-from tests.unit.images.files.test_copy_warnings import write
+from tests.unit.images.source.test_copied_files import write
 
-WARNING = "files that may hold secrets are copied into the function: tls.key. "
+REFUSAL = "files that may hold secrets would be copied into the function: tls.key"
 PROJECT = "name: shop\nfunctions:\n  site: {source: site}\n"
 
 
@@ -23,14 +21,11 @@ def source_backend(request, fake_backend, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.delenv("FUNKER_BASE", raising=False)  # set for tests with an engine
     Path("site").mkdir()
-    content = "def handle(): ...\n" if request.param == "handler.py" else "FROM funker-python\n"
+    dockerfile = "FROM funker-python\nCOPY . .\n"
+    content = "def handle(): ...\n" if request.param == "handler.py" else dockerfile
     Path("site", request.param).write_text(content)
     Path("site/tls.key").write_text("TOKEN=made-up\n")
     return fake_backend
-
-
-def warnings_in(stderr):
-    return [line for line in stderr.splitlines() if line.startswith("warning:") and WARNING in line]
 
 
 @pytest.mark.parametrize(
@@ -47,54 +42,30 @@ def warnings_in(stderr):
         (PROJECT, "config --compose"),
     ],
 )
-def test_the_warning_is_printed_once_and_before_the_copy(
+def test_the_command_is_refused_before_the_copy(
     run_cli, source_backend, monkeypatch, project, command
 ):
     if project:
         Path("funker.yaml").write_text(project)
-    prepare = source_backend.prepare
-
-    def logging_prepare(*arguments, **options):
-        output.note("copying")
-        return prepare(*arguments, **options)
-
-    monkeypatch.setattr(source_backend, "prepare", logging_prepare)
-    _, out, err = run_cli(*command.split())
-    (warning,) = warnings_in(err)
-    assert "site/.dockerignore" in warning
-    assert err.index(warning) < err.index("copying")
-    assert WARNING not in out
+    monkeypatch.setattr(source_backend, "prepare", lambda *_, **__: pytest.fail("it was copied"))
+    code, out, err = run_cli(*command.split())
+    assert (code, REFUSAL in out + err) == (2, True)
+    assert "site/.dockerignore" in out + err
     assert "made-up" not in out + err
 
 
-@pytest.mark.parametrize("project", ["", PROJECT])
-def test_a_failed_deploy_warns_too(run_cli, source_backend, monkeypatch, project):
-    def fail(*_, **__):
-        raise DeployFailed("it crashed")
-
-    if project:
-        Path("funker.yaml").write_text(project)
-    monkeypatch.setattr(source_backend, "deploy", fail)
-    code, _, err = run_cli("deploy", "site")
-    assert code != 0
-    assert len(warnings_in(err)) == 1
-
-
 @pytest.mark.usefixtures("controller")
-def test_a_deploy_with_a_key_warns_before_it_builds(run_cli, source_backend):
-    _, _, err = run_cli("deploy", "site", "--key", "ci.key")
-    assert "needs a registry" in err
-    assert len(warnings_in(err)) == 1
+def test_a_deploy_with_a_key_is_refused_before_it_builds(run_cli, source_backend):
+    assert REFUSAL in run_cli("deploy", "site", "--key", "ci.key")[2]
 
 
-def test_the_warning_for_a_git_source_names_the_repository(run_cli, source_backend, tmp_path):
+def test_the_error_for_a_git_source_names_the_repository(run_cli, source_backend, tmp_path):
     identity = ("-c", "user.name=Test", "-c", "user.email=test@example.com")
     for words in (["init"], ["add", "--force", "site"], ["commit", "-m", "Add"]):
         subprocess.run(["git", *identity, *words], check=True, capture_output=True)
     code, _, err = run_cli("deploy", f"file://{tmp_path}//site")
-    (warning,) = warnings_in(err)
-    assert code == 0
-    assert f"{tmp_path}/site/.dockerignore" in warning
+    assert (code, REFUSAL in err) == (2, True)
+    assert f"file://{tmp_path}//site/.dockerignore" in err
 
 
 def test_init_excludes_secret_files_with_a_warning(run_cli, source_backend):
@@ -143,6 +114,9 @@ def test_a_dockerfile_that_would_copy_a_secret_of_the_project_is_refused(
     code, _, err = run_cli(*command.split())
     assert (code == 2) == bool(refused), err
     if refused:
+        if refused != ".env" and "Add the line `.env` to " in err:  # it copies both files
+            Path(".dockerignore").write_text(".env\n")
+            err = run_cli(*command.split())[2]
         assert f"Add the line `{refused}` to " in err
         Path(".dockerignore").write_text("site/private/token\n.env\n")
         assert run_cli(*command.split())[0] != 2

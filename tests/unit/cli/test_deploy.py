@@ -28,14 +28,13 @@ def test_a_mistake_in_any_flag_of_deploy_is_found_before_anything_is_built(run_c
         assert (code, flag.removeprefix("--") in err) == (2, True), err
 
 
-def test_a_deploy_warns_of_a_schedule_whose_runs_can_only_fail(run_cli, fake_backend, tmp_path):
+def test_a_deploy_refuses_a_schedule_whose_runs_can_only_fail(run_cli, fake_backend, tmp_path):
     (tmp_path / "handler.py").write_text("def handle(customer): ...")
     code, _, err = run_cli("deploy", str(tmp_path), "report", "--schedule", "@daily")
-    assert code == 0
-    assert "warning: report needs customer, and its schedule calls it without arguments" in err
+    assert (code, "report" in fake_backend.deployed()) == (2, False)
+    assert "report needs customer, and a schedule calls it without arguments" in err
     (tmp_path / "handler.py").write_text("def handle(customer=None): ...")
-    _, _, err = run_cli("deploy", str(tmp_path), "report", "--schedule", "@daily")
-    assert "needs" not in err
+    assert run_cli("deploy", str(tmp_path), "report", "--schedule", "@daily")[0] == 0
 
 
 def test_deploy_accepts_the_flags_of_docker_service_create(

@@ -263,6 +263,17 @@ def test_an_entry_with_only_a_source_is_told_that_its_procfile_does_not_apply(ru
     assert (code, "no function has the `command` of `web`" in err) == (2, True), err
 
 
+@pytest.mark.parametrize(
+    ("setting", "code"),
+    [("", 2), ("release_command: ./upgrade", 0), ('release_command: ""', 0)],
+)
+def test_a_procfile_s_release_line_needs_a_decision_in_the_project_file(run_cli, setting, code):
+    entry = f"source: ., command: gunicorn shop.wsgi, port: 8000, {setting}"
+    write({"Procfile": PROCFILE, "funker.yaml": f"functions: {{admin: {{{entry}}}}}"})
+    status, _, err = run_cli("deploy")
+    assert (status, "Copy its command to `release_command` of admin" in err) == (code, code == 2)
+
+
 def test_init_names_the_processes_that_a_dockerfile_leaves_out(run_cli):
     write({"Procfile": PROCFILE, "Dockerfile": "FROM scratch\nEXPOSE 80"})
     assert "of the Procfile don't run: `release`, `mail`" in run_cli("init")[2]
@@ -435,5 +446,5 @@ def test_a_terminal_gets_only_the_function_that_has_changed(run_cli, monkeypatch
 
 
 def test_a_warning_about_a_source_appears_once_for_all_its_functions(run_cli):
-    write({"Procfile": PROCFILE, "tls.key": "00ff"})
-    assert run_cli("deploy")[2].count("may hold secrets") == 1
+    write({"Procfile": PROCFILE, "requirements.txt": "gunicorn", "uv.lock": ""})
+    assert run_cli("deploy")[2].count("uv.lock is ignored") == 1

@@ -28,7 +28,7 @@ def requests(monkeypatch):
                 "awaits": "approved",
                 "state": "waiting",
             }
-        return {"id": JOB, "is_new": True, "kind": "wait", "job_state": "waiting"}
+        return {"id": JOB, "is_new": len(sent) == 1, "kind": "wait", "job_state": "waiting"}
 
     monkeypatch.setattr(group, "send_request", record_request)
     monkeypatch.setattr(steps, "send_request", record_request)
@@ -43,6 +43,12 @@ def test_the_command_sends_a_signal(run_cli, requests):
     assert stderr.startswith("Sent approved to")
     content = {"body": "dHJ1ZQ==", "content_type": "application/json"}
     assert requests == [{"do": "answer", "id": JOB, "name": "approved", **content}]
+
+
+def test_a_second_signal_fails(run_cli, requests):
+    run_cli("jobs", "signal", JOB, "approved", "true")
+    code, _, stderr = run_cli("jobs", "signal", JOB, "approved", "false")
+    assert (code, "approved has already finished" in stderr) == (2, True)
 
 
 def test_the_method_sends_a_signal(requests):

@@ -214,6 +214,7 @@ def test_a_key_is_removed_although_its_jobs_cannot_be_listed(
         (["create", "shop", "--call", "*", "--expires", "soon"], "isn't a duration"),
         (["create", "funker-mine", "--call", "*"], "the controller's own"),
         (["create", "My Shop", "--call", "*"], "my-shop"),
+        (["create", "ci", "--call", "funker.fleet:preview"], "needs a project"),
         (["rm", "shop"], "no key shop"),
     ],
 )
@@ -223,6 +224,20 @@ def test_invalid_key_commands_fail_with_a_message_and_create_nothing(
     assert main.run(["keys", *words]) != OK
     assert message in capsys.readouterr().err
     assert fake_backend.keys() == []
+
+
+@pytest.mark.parametrize("is_key_first", [True, False])
+@pytest.mark.parametrize("serves", [True, False])
+def test_a_key_and_a_function_share_a_name_only_if_the_key_serves_it(
+    run_cli, fake_backend, is_key_first, serves
+):
+    create = ["keys", "create", "shop", "--serve" if serves else "--call", "shop"]
+    deploy = ["deploy", "--image", "shop"]
+    first, second = (create, deploy) if is_key_first else (deploy, create)
+    assert run_cli(*first)[0] == OK
+    code, _, err = run_cli(*second)
+    assert (code == OK, "shop is also a" in err) == (serves, not serves)
+    assert len(fake_backend.keys()) + ("shop" in fake_backend.deployed()) == 1 + serves
 
 
 def test_the_shared_key_is_printed_as_a_file_or_as_json(

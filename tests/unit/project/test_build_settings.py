@@ -224,15 +224,18 @@ environments:
         assert paths & {"a.txt", "b.txt", "c.txt", ".env"} == {"c.txt"}
 
 
-def test_a_context_that_differs_from_docker_s_gets_warnings():
+def test_a_context_that_differs_from_docker_s_is_reported():
     Path("shop/api/outside").symlink_to("../docker")
     Path("shop/api/inside").symlink_to("app.py")
     Path("shop/api/uploads").mkdir()
     Path("shop/api/uploads").chmod(0o777)
     Path("shop/api").chmod(0o755)
     Path("shop/api/token").chmod(0o600)
-    linked, writable, private = open_source(function("").config).warnings
-    assert "`docker build`: outside. " in linked
+    Path("shop/docker/api.Dockerfile").write_text("FROM a\nCOPY . .\n")
+    with pytest.raises(SourceError, match=r"`docker build`: outside(\n|$)"):
+        open_source(function("").config)
+    Path("shop/api/outside").unlink()
+    writable, private = open_source(function("").config).warnings
     assert "can't write to uploads. " in writable
     assert "can read token, because" in private
 

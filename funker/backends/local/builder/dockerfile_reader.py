@@ -10,7 +10,7 @@ import json
 import re
 
 from funker.backends.errors import BackendError
-from funker.images.dockerfiles.instructions import parse_instructions
+from funker.images.files.dockerfile_instructions import parse_instructions
 
 #: Instructions that set image metadata, which has no meaning for a plain process.
 _IGNORED = {"ARG", "LABEL", "EXPOSE", "STOPSIGNAL", "USER"}

@@ -89,6 +89,8 @@ def without_build_options(source: Source) -> Source:
 
     `dev` and `run` only warn, because they stand in for a swarm that has the same settings.
     """
+    from funker.images.source.copied_files import check_copied_files
+
     flags = source.options.flags()
     # The Dockerfile still gives the command and the port.
     if not source.is_for_development and (unused := [f for f in flags if f != "--dockerfile"]):
@@ -107,7 +109,9 @@ def without_build_options(source: Source) -> Source:
         if source.dockerfile_path != source.location / "Dockerfile":
             flags.insert(0, "--dockerfile")
         plain = source.without_dockerfile()
-        for warning in plain.warnings:
+        # Unlike the Dockerfile, a snapshot copies all files.
+        copy_warnings = check_copied_files(plain, is_committed=bool(source.commit))
+        for warning in (*plain.warnings, *copy_warnings):
             if warning not in source.warnings:
                 report_warning(warning)
         source = replace(

@@ -11,7 +11,7 @@ import subprocess
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
-from funker.backends.errors import MissingResource, Unsupported
+from funker.backends.errors import DeployFailed, MissingResource, Unsupported
 from funker.backends.local.builder import runtime_files
 from funker.backends.local.builder.snapshot import Snapshot
 from funker.backends.local.state import StateDirectory
@@ -70,8 +70,14 @@ def needs_copy(state: StateDirectory, spec: FunctionSpec) -> bool:
     return any(volume.path_in_app for volume in _volumes(state, spec))
 
 
-def warnings(state: StateDirectory, spec: FunctionSpec, image: Snapshot) -> list[str]:
-    """Try the mounts, and describe those that this machine doesn't allow."""
+def check_targets(
+    state: StateDirectory, spec: FunctionSpec, image: Snapshot, *, deployed: Sequence[Mount]
+) -> list[str]:
+    """Try the mounts, and return warnings about those that this machine doesn't allow.
+
+    Raises `DeployFailed` if such a target exists, because writes would then miss the volume without
+    an error. Mounts that are already `deployed` only warn, so that restarts and rollbacks work.
+    """
     if not spec.mounts:
         return []
     try:
@@ -82,15 +88,22 @@ def warnings(state: StateDirectory, spec: FunctionSpec, image: Snapshot) -> list
             | variables(state, spec),
         )
     except (OSError, subprocess.CalledProcessError) as error:
-        return [f"the volumes may not be at their targets: {error}"]
+        raise DeployFailed(f"can't try the mounts of {spec.name}: {error}") from error
+    unmounted = [mount for mount in spec.mounts if mount.target in json.loads(output)]
+    for mount in unmounted:
+        if mount not in deployed and Path(mount.target).exists():
+            raise DeployFailed(
+                f"the volume {mount.source} can't be mounted at {mount.target}, so the function "
+                "would use this machine's directory instead",
+                hint="Choose a target that doesn't exist on this machine.",
+            )
     names = {mount.target: name for name, mount in volume_variables(spec.mounts).items()}
     return [
         f"the volume {mount.source} isn't at {mount.target}"
         f"{', and not read-only' if mount.read_only else ''}: this machine allows no user "
         "namespaces, or the target would hide files that the function needs. Use the directory "
         f"in the variable {names.get(mount.target, volumes.VARIABLE)}"
-        for mount in spec.mounts
-        if mount.target in json.loads(output)
+        for mount in unmounted
     ]
 
 

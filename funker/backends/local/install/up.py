@@ -18,7 +18,7 @@ from funker.backends.local.install.saved_settings import UpOptions
 from funker.backends.local.process import remove_tree
 from funker.backends.local.state import StateDirectory
 from funker.backup.errors import BadDestination
-from funker.progress_log import report_progress, report_warning
+from funker.progress_log import report_progress
 from funker.protocol.pause import is_paused
 from funker.spec.settings_table import SETTINGS
 
@@ -46,8 +46,7 @@ def prepare(
         _require_caddy(plan.new, environ)
     if config.backups and plan.options.tests_backups:
         _require_outside(config.backups.destination, state)
-    for warning in config.warnings():
-        report_warning(warning)
+    config.require_usable_email()
     return plan
 
 

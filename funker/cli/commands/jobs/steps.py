@@ -101,8 +101,8 @@ def signal(
 
     result = send_request(ctx, router, jobs_api.signal(job_id, name, content_type, body))
     if not result["is_new"]:
-        output.warn(f"{name} has already finished, so this signal is ignored")
-        return
+        hint = f"`funker jobs steps {id}` shows its result."
+        raise UsageError(f"{name} has already finished, so it takes no other signal", hint=hint)
     output.note(f"Sent {name} to {label}.")
     if job and job.get("says", "").startswith("can't"):
         output.warn(f"the job {job['says']}")

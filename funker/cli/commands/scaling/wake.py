@@ -52,8 +52,8 @@ def wake(
 ) -> None:
     """Wake a function or an adopted service, and keep it awake.
 
-    The command returns once the service is ready, so a database dump can follow. The hold replaces
-    any earlier one, and ends by itself. The usual idle time begins then.
+    The command returns once the service is ready, so a database dump can follow. The hold ends by
+    itself, and never shortens an earlier one. The usual idle time begins then.
     """
     from funker.backends.adopted_names import find_any
     from funker.spec.parse.values import parse_duration, parse_positive_duration
@@ -79,17 +79,15 @@ def wake(
     with backend.controller() as controller:
         try:
             # Long enough for the slowest start. It ends by itself if this command is killed.
-            backend.hold_awake(name, time.time() + timeout_s + duration_s)
+            backend.hold_awake(name, max(previous, time.time() + timeout_s + duration_s))
             _wait_until_ready(backend, controller, name, timeout_s)
         except BaseException:
             backend.hold_awake(name, previous)
             raise
-    until = time.time() + duration_s
+    until = max(previous, time.time() + duration_s)
     backend.hold_awake(name, until)
     output.data(f"{name}\n")
     output.note(f"{name} is ready, and stays awake until {_local_time(until)}")
-    if previous > until:
-        output.warn(f"this replaces a longer hold, until {_local_time(previous)}")
 
 
 def _require_wakeable(function: DeployedFunction) -> None:

@@ -130,8 +130,8 @@ export function workflowOf(call) {
     warnedTopics.add(topic)
   }
 
-  function warnOfUnknown(action, options) {
-    for (const option of Object.keys(options)) warnOnce(`${action} ${option}`, `${action} has no option ${option}, and ignores it`)
+  function refuseUnknown(action, options) {
+    for (const option of Object.keys(options)) throw permanentError('TypeError', `${action} has no option ${option}`)
   }
 
   function submittedId({id, warnings = []}) {
@@ -163,12 +163,12 @@ export function workflowOf(call) {
   /** `starts` is as in the operations of `Replay`. */
   async function step(name, work, {no_retry: noRetryAlias, noRetry: classes = noRetryAlias, ...options} = {}, starts = undefined) {
     if (run?.isClosed) await never()
+    const noRetry = [classes ?? []].flat()
+    if (!noRetry.every((type) => type?.prototype)) throw permanentError('TypeError', `noRetry of the step '${name}' needs error classes`)
     const scope = call.jobId || call.callId
     if (currentStep.getStore()) return work({signal: new AbortController().signal, idempotencyKey: `${scope}:${currentStep.getStore()}`})
     if (!run) return resultOf(name, await outcomeOf(name, work, {scope}))
     previousStep = name
-    const noRetry = [classes ?? []].flat().filter((type) => type?.prototype)
-    if (noRetry.length < [classes ?? []].flat().length) warnOnce('noRetry', `noRetry of the step '${name}' needs error classes`)
     for (const [option, value] of Object.entries(options)) {
       if (value == null) delete options[option]
       else if (typeof value === 'number' && !Number.isFinite(value)) options[option] = String(value) // JSON would send null
@@ -192,13 +192,13 @@ export function workflowOf(call) {
     step: (name, work, options) => step(name, work, options),
     async sleep(until, {name, ...unknown} = {}) {
       requireJob('sleep')
-      warnOfUnknown('sleep', unknown)
+      refuseUnknown('sleep', unknown)
       const generatedName = previousStep ? `sleep after ${previousStep}`.slice(0, 240) : 'sleep'
       await run.reach({name: name || generatedName, kind: 'sleep', fields: {until}, isUnnamed: !name})
     },
     async waitFor(name, {within, ...unknown} = {}) {
       requireJob('wait')
-      warnOfUnknown('waitFor', unknown)
+      refuseUnknown('waitFor', unknown)
       if (within == null) throw permanentError('TypeError', `waitFor('${name}') needs a time limit, such as {within: '14d'}`)
       previousStep = name
       const entry = await run.reach({name, kind: 'wait', fields: {until: within}})

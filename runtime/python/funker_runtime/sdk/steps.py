@@ -223,6 +223,11 @@ def progress(fraction: float, text: str = "") -> None:
 def step_flow(name: str | Step, call: Call, starts: dict[str, str] | None = None) -> Flow:
     """`starts` is as in `Operation`."""
     policy = name if isinstance(name, Step) else Step(name)
+    try:
+        _is_final(Exception(), policy)
+    except TypeError:
+        problem = f"`no_retry` of the step {policy.name!r} needs exception classes"
+        raise permanent(TypeError(problem)) from None
     run = current_run()
     if run:
         yield from flows.refuse_if_closed(run)
@@ -239,11 +244,6 @@ def step_flow(name: str | Step, call: Call, starts: dict[str, str] | None = None
         for option in ("retries", "backoff", "timeout", "idempotent")
         if (value := getattr(policy, option)) is not None
     }
-    try:
-        _is_final(Exception(), policy)
-    except TypeError:
-        run.warn_once("no_retry", f"`no_retry` of the step {policy.name!r} needs exception classes")
-        policy = policy._replace(no_retry=())
     operation = Operation(policy.name, "step", starts=starts, options=options)
     run.reach(operation)
     outcome = None

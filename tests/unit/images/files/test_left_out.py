@@ -8,7 +8,7 @@ from funker.images.errors import SourceError
 from funker.images.source.reader import read_source
 from funker.project.error_hints import left_out_hint
 from funker.spec.parse.build_options import BuildOptions
-from tests.unit.images.files.test_copy_warnings import write
+from tests.unit.images.source.test_copied_files import write
 
 GITIGNORES = {
     ".gitignore": "*.sql\n!schema.sql\n/top.txt\nbuild/\n[\n!\n",

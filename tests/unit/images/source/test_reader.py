@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from funker.images.builder import write_context
-from funker.images.dockerfiles.instructions import parse_instructions
 from funker.images.errors import SourceError
+from funker.images.files.dockerfile_instructions import parse_instructions
 from funker.images.files.selection import SourceFile, select_files
 from funker.images.source.reader import check_syntax, parse_packages, read_source
 from funker.spec.parse.values import SpecError

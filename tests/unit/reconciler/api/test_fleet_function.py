@@ -98,6 +98,9 @@ class FakeBackend:
     def store_content(self, *_: object, **__: object) -> NoReturn:
         raise AssertionError("deployers have no contents")
 
+    def keys(self) -> list[object]:
+        return []
+
     def pending_deploys(self) -> dict[str, str]:
         return {}
 

@@ -195,7 +195,8 @@ def _prepare(
     options = plan.plan_settings(config, state, backup_key)
     if inherited := plan.inherited_options(options, state):
         report_progress(f"as before: {' '.join(inherited)}")
-    for warning in (*config.warnings(), *plan.proxy_networks_of(config, state).warnings):
+    config.require_usable_email()
+    for warning in plan.proxy_networks_of(config, state).warnings:
         report_warning(warning)
     if warning := engine_bugs.lost_network_warning(state.nodes, options.config.settings):
         report_warning(warning)

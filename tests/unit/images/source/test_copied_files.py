@@ -1,16 +1,19 @@
-"""Which files of a source get a warning, and whether its advice works."""
+"""Which files of a source are refused, and whether the error's advice works."""
 
 import json
 import re
+import subprocess
 
 import pytest
 
+from funker.images.errors import SourceError
+from funker.images.source.git import open_source
 from funker.images.source.reader import read_source
 
 HANDLER = {"handler.py": "def handle(): ...\n"}
 PEM = f"-----BEGIN PRIVATE KEY-----\n{'A' * 64}\n-----END PRIVATE KEY-----\n"
 CERTIFICATE = "-----BEGIN CERTIFICATE-----\nbWFkZSB1cA==\n-----END CERTIFICATE-----\n"
-ADVICE = re.compile(r"function: (.*)\. To exclude them, list them in (\S+)\. ")
+ADVICE = re.compile(r"Add the line `(.*?)` to (\S+) to leave it out")
 
 
 def write(root, files):
@@ -22,6 +25,12 @@ def write(root, files):
 
 def paths_of(source):
     return {file.path for file in source.files}
+
+
+def refusal(directory):
+    with pytest.raises(SourceError) as caught:
+        open_source(directory)
+    return caught.value
 
 
 @pytest.fixture
@@ -51,12 +60,11 @@ def app(tmp_path):
         (".aws/credentials", "[default]\naws_secret_access_key = made-up\n"),
     ],
 )
-def test_a_secret_is_named_and_still_copied(app, path, text, encoding):
+def test_a_secret_is_refused_until_it_is_confirmed(app, path, text, encoding):
     write(app, {path: text.replace("\n", "\r\n").encode(encoding)})
-    source = read_source(app)
-    (warning,) = source.warnings
-    assert ADVICE.search(warning).groups() == (path, str(app / ".dockerignore"))
-    assert path in paths_of(source)
+    assert ADVICE.search(refusal(app).hint).groups() == (path, str(app / ".dockerignore"))
+    source = open_source(write(app, {".dockerignore": f"!{path}"}))
+    assert (path in paths_of(source), source.warnings) == (True, ())
 
 
 @pytest.mark.parametrize(
@@ -77,34 +85,60 @@ def test_a_secret_is_named_and_still_copied(app, path, text, encoding):
         (".pypirc", "[pypi]\npassword =\nusername = me\n"),
     ],
 )
-def test_harmless_files_get_no_warning(app, path, text):
-    assert read_source(write(app, {path: text})).warnings == ()
+def test_harmless_files_are_accepted(app, path, text):
+    assert open_source(write(app, {path: text})).warnings == ()
 
 
-def test_a_registry_token_should_become_a_variable(app):
-    (warning,) = read_source(write(app, {".npmrc": "//a.test/:_authToken=made-up\n"})).warnings
-    assert warning.startswith(str(app / ".npmrc"))
-    assert "${NPM_TOKEN}" in warning
-    assert "made-up" not in warning
+def test_a_registry_token_must_become_a_variable(app):
+    error = refusal(write(app, {".npmrc": "//a.test/:_authToken=made-up\n"}))
+    assert error.message.startswith(str(app / ".npmrc"))
+    assert "${NPM_TOKEN}" in error.hint
+    assert "made-up" not in error.message + error.hint
 
 
 def test_a_long_list_is_shortened(app):
     write(app, {f"{number:02}.key": "A=b" for number in range(12)})
-    assert "09.key and 2 more. " in read_source(app).warnings[0]
+    assert refusal(app).message.endswith("09.key and 2 more")
 
 
-def test_an_exception_for_exactly_one_file_silences_its_warning(app):
+def test_only_an_exception_for_exactly_one_file_confirms_it(app):
     write(app, {".key": "A=b", "src/.key": "A=b", ".dockerignore": "**/.key\n!/.key\n!src\n"})
-    source = read_source(app)
-    assert {".key", "src/.key"} <= paths_of(source)
-    assert [ADVICE.search(warning)[1] for warning in source.warnings] == ["src/.key"]
+    assert refusal(app).message.endswith("function: src/.key")
+
+
+@pytest.mark.parametrize("files", [{}, {"Dockerfile": "FROM a\nCOPY . ."}])
+def test_a_dotenv_that_git_tracks_is_copied_with_a_warning(app, files):
+    write(app, {".env": "TOKEN=made-up", **files})
+    subprocess.run("git init -q && git add -f .env", shell=True, cwd=app, check=True)
+    source = open_source(app)
+    assert ".env" in paths_of(source)
+    assert [ADVICE.search(warning)[1] for warning in source.warnings] == [".env"]
+
+
+@pytest.mark.parametrize("path", [".env", "tls.key", "shared"])
+def test_a_dockerfile_is_refused_only_for_what_it_copies(app, path):
+    if path == "shared":
+        (app / path).symlink_to(write(app.parent / "outside", {"notes": ""}))
+    else:
+        write(app, {path: "A=b"})
+    assert open_source(write(app, {"Dockerfile": "FROM a\nCOPY handler.py ."})).warnings == ()
+    assert refusal(write(app, {"Dockerfile": "FROM a\nCOPY . ."})).message.endswith(f": {path}")
+    assert path in paths_of(open_source(write(app, {".dockerignore": f"!{path}"})))
+
+
+def test_a_private_file_that_a_dockerfile_copies_gets_a_warning(app):
+    write(app, {"Dockerfile": "FROM a\nCOPY a .", "a": "", "b": ""}).chmod(0o755)
+    for name in ("a", "b"):
+        (app / name).chmod(0o600)
+    (warning,) = open_source(app).warnings
+    assert "every user in the image can read a, because" in warning
 
 
 LAYOUTS = {
     "handler": {"app/.key": "A=b"},
     "own ignore file": {
         "app/.key": "A=b",
-        "app/Dockerfile": "FROM a",
+        "app/Dockerfile": "FROM a\nCOPY . .",
         "app/Dockerfile.dockerignore": "",
     },
     "local package": {"app/requirements.txt": "../lib", "lib/setup.py": "", "lib/a/.key": "A=b"},
@@ -129,13 +163,11 @@ def test_following_the_advice_excludes_the_files(app, layout):
     write(app.parent, LAYOUTS[layout])
     if layout in LINKS:
         (app / LINKS[layout][0]).symlink_to(LINKS[layout][1])
-    warnings = read_source(app).warnings
-    assert warnings
-    for warning in warnings:
-        paths, ignore_file = ADVICE.search(warning).groups()
+    for _ in range(sum(path.endswith((".key", "values")) for path in LAYOUTS[layout])):
+        path, ignore_file = ADVICE.search(refusal(app).hint).groups()
         with (app / ignore_file).open("a") as file:
-            print(*paths.split(", "), sep="\n", file=file)
-    source = read_source(app)
+            print(path, file=file)
+    source = open_source(app)
     assert source.warnings == ()
     assert not [path for path in paths_of(source) if path.endswith(".key")]
 

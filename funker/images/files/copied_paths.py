@@ -6,7 +6,7 @@ import fnmatch
 import posixpath
 from collections.abc import Iterator
 
-from funker.images.dockerfiles.instructions import Instruction, parse_instructions
+from funker.images.files.dockerfile_instructions import Instruction, parse_instructions
 
 
 def may_copy(dockerfile: str, path: str) -> bool:
