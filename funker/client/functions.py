@@ -19,7 +19,6 @@ from funker.client.call_encoding import (
     value_or_error,
 )
 from funker.client.caller_settings import max_body, name_in_environment, own_service
-from funker.client.caller_warnings import warn_caller
 from funker.client.early_effects import Effect
 from funker.client.transport import pool
 from funker.protocol.messages import Call, Error, Result
@@ -359,10 +358,9 @@ class Submission(NamedTuple):
         from funker.client import jobs_api
 
         function = self.function
+        if function.address:
+            raise TypeError("a job can't have an `address`, because the router chooses its replica")
         call = function.request(value, kwargs)
         limits = {"timeout": function.timeout, "deadline": function.deadline}
         options = {**self.options, **limits, "idempotent": function.idempotent or None}
-        request = jobs_api.submit(call.function, call.body or b"", call.content_type, **options)
-        if function.address:
-            warn_caller("address is ignored, because the router chooses a job's replica")
-        return request
+        return jobs_api.submit(call.function, call.body or b"", call.content_type, **options)

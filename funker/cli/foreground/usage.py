@@ -71,15 +71,13 @@ class Usage:
         if not self._backend.gateway():
             return
         command = f"`{self._env_prefix}funker open`"
-        try:
+        with contextlib.suppress(FunkerError):  # `funker open` reports it
             if self._target.private:
                 url = sign_in.dashboard_link(self._backend, lifetime_s=sign_in.SESSION_TTL_S)
                 output.note(f"Dashboard: {url}   # signs you in once, then use {command}")
             else:
                 url = sign_in.dashboard_url(self._backend)
                 output.note(f"Dashboard: {url}   # {command} signs you in")
-        except FunkerError as error:  # the functions work without it
-            output.warn(f"there is no link to the dashboard: {error.message}")
 
     def remove_keys(self) -> None:
         for created in () if self._target.private else self._keys:

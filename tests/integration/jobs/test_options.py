@@ -175,12 +175,16 @@ def test_a_duplicate_gets_a_warning_only_for_an_option_that_differs(machine, nam
     assert ignored in second["warnings"][0].partition("Ignored: ")[2]
 
 
+def test_a_job_with_an_address_is_refused(machine):
+    with pytest.raises(TypeError, match="a job can't have an `address`"):
+        funker.function("add", address="localhost").submit()
+
+
 def test_each_client_shows_the_warnings(machine):
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
-        funker.function("add", timeout=61, address="localhost").submit()
+        funker.function("add", timeout=61).submit()
     assert [(str(warning.message)[:11], warning.filename) for warning in caught] == [
-        ("address is ", __file__),
         ("the timeout", __file__),
     ]
     done = machine.funker.ok("submit", "add", "--delay", "1h", "--timeout", "1h")
