@@ -104,7 +104,7 @@ def signal(
         hint = f"`funker jobs steps {id}` shows its result."
         raise UsageError(f"{name} has already finished, so it takes no other signal", hint=hint)
     output.note(f"Sent {name} to {label}.")
-    if job and job.get("says", "").startswith("can't"):
+    if job and job.get("is_blocked"):
         output.warn(f"the job {job['says']}")
     if not result["kind"]:
         output.note(f"The job hasn't reached {name}. It gets the signal only if it does.")
