@@ -205,7 +205,7 @@ def test_buildkit_and_the_classic_builder_build_a_function_from_a_git_repository
     deploy += ["--target", "fn", "--build-arg", "SIZE=a b", "--json"]
     env = {**variables, "XDG_CACHE_HOME": str(tmp_path / "cache")}
 
-    first = funker.ok(*deploy, env=env)
+    first = funker.ok(*deploy, "--verbose", env=env)
     assert ("step fn 2/" in first.stderr) == (variables != CLASSIC)
     result = [word for word in funker.ok("call", name).json if word != "__pycache__"]
     assert result == ["a b", min(handler).removeprefix("fn/")]

@@ -44,7 +44,7 @@ def test_the_shared_key_sees_only_its_own_jobs_and_no_records(funker, tmp_path, 
     until(lambda: "schedule:" in all_jobs(), "a scheduled run")
     assert own in all_jobs()
     assert funker.ok("jobs", "result", own).stdout == "7\n"
-    assert [job["id"] for job in shared("funker.jobs", do="ls")] == [own]
+    assert [job["id"] for job in shared("funker.jobs", do="ls", function=name)] == [own]
     assert shared("funker.jobs", do="inspect", id=own)["state"] == "done"
     assert "there is no job" in shared("funker.jobs", do="inspect", id=other)["error"]
 
