@@ -41,7 +41,7 @@ import json, os, pathlib, sys
 import funker, funker.client, funker_runtime, zmq, handler
 
 def flags(module):
-    return int.from_bytes(pathlib.Path(module.__cached__).read_bytes()[4:8], "little")
+    return int.from_bytes(pathlib.Path(module.__spec__.cached).read_bytes()[4:8], "little")
 
 def refused(path):
     try:
@@ -55,7 +55,7 @@ print(json.dumps({
     "uid": os.getuid(), "gid": os.getgid(), "home": os.environ["HOME"], "cwd": os.getcwd(),
     "user": __import__("pwd").getpwuid(os.getuid()).pw_name,
     "flags": [flags(m) for m in (funker, funker.client, funker_runtime, zmq, handler)],
-    "compiled_stdlib": pathlib.Path(json.__cached__).exists(),
+    "compiled_stdlib": pathlib.Path(json.__spec__.cached).exists(),
     "read_only": refused("/app/x") and not refused("/tmp/x"),
     "files": sorted(files),
 }))
@@ -221,7 +221,7 @@ def test_apt_packages_and_requirements_are_installed_in_the_image(
         )
     )
 
-    code = "import six; print(six.__version__, open(six.__cached__, 'rb').read()[4])"
+    code = "import six; print(six.__version__, open(six.__spec__.cached, 'rb').read()[4])"
     assert run(engine, image, "python3", "-c", code) == "1.17.0 1\n"
     assert run(engine, image, "hello") == "Hello, world!\n"
 

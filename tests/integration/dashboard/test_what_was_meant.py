@@ -159,9 +159,10 @@ def test_groups_of_failed_jobs_say_what_they_omit(open_dashboard):
         shop = Shop(machine)
         machine.backend.up({"FUNKER_HTTP": str(shop.port)})
         machine.funker.ok("jobs", "ls")  # SQLite doesn't wait for a store that is being created
+        now = time.time()
         with contextlib.closing(Store(str(machine.state.jobs))) as store:
             for ago, (function, number) in enumerate({"mail": 1100, "pay": 4, "ship": 2}.items()):
-                at = time.time() - ago
+                at = now - ago
                 ids = store.add([NewJob(function) for _ in range(number)], at + 3600)
                 failed = jobs.update().where(jobs.c.id.in_(ids))
                 with store.transaction() as connection:
