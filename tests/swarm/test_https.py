@@ -32,6 +32,7 @@ DOCKERFILE = f"""
 FROM {BASE}
 USER root
 RUN apt-get update && apt-get install -y --no-install-recommends caddy curl openssl
+RUN mkdir -p /usr/local/share/ca-certificates
 RUN openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=tests \
         -keyout /ca.key -out /usr/local/share/ca-certificates/ca.crt \
     && update-ca-certificates
