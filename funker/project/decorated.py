@@ -45,7 +45,7 @@ def functions_in(settings: Mapping[str, Any]) -> list[Decorated]:
     source = Path(settings["source"])
     modules = dict(_modules(source))
     if handler := settings.get("handler"):
-        module, _, name = handler.rpartition(":")
+        module, _, name = str(handler).rpartition(":")  # the settings are validated later
         module = module or source.stem
         found = _read(module, modules[module]) if module in modules else ()
         return [each for each in found if each.handler == f"{module}:{name}"]
