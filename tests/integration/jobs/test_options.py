@@ -22,8 +22,8 @@ from tests.integration.local.conftest import TemporaryMachine
 from tests.waiting import WAIT_TIMEOUT_S
 
 INPUT = {"function", "value", "body", "content_type"}
-#: `manual_run` is no option of users. It marks the jobs of `funker jobs run`.
-OPTIONS = sorted(Submit.model_fields.keys() - INPUT - {"manual_run"})
+#: Two fields are no options of users. They mark the jobs of `funker jobs run` and of a group.
+OPTIONS = sorted(Submit.model_fields.keys() - INPUT - {"manual_run", "group"})
 YEAR_S = 365 * 86400
 #: By option: an ordinary value, and the extremes with which a job still runs at once.
 VALUES = {
