@@ -78,7 +78,11 @@ export function useQuery(builtin, fields, intervalS = 0) {
   useEffect(() => {
     const controller = new AbortController();
     let timer, hasValue = false;
-    const markStale = () => hasValue && !controller.signal.aborted && setStale(controller, true);
+    const markStale = () => {
+      if (!hasValue || controller.signal.aborted) return;
+      setStale(controller, true);
+      setState((old) => ({ ...old, isOverdue: true }));
+    };
     const load = async () => {
       clearTimeout(timer);
       if (!key.get()) return; // after a sign-out, Preact runs the cleanup only after the next paint
@@ -111,5 +115,5 @@ export function useQuery(builtin, fields, intervalS = 0) {
       document.removeEventListener("visibilitychange", poll);
     };
   }, [queryKey, intervalS]);
-  return { ...state, reload: () => reloadRef.current() };
+  return { ...state, isStale: Boolean(state.error || state.isOverdue), reload: () => reloadRef.current() };
 }

@@ -19,6 +19,7 @@ const isExposed = ({ http }) => Boolean(http?.public || http?.open_paths);
 const urgency = (fn) => (!isUnhealthy(fn) ? (hasFailed(fn) || has(fn, "recovering") ? 2 : fn.show ? 4 : 3) : fn.troubles.every((condition) => condition.cause) ? 1 : 0);
 // The kinds of conditions in which a function needs no attention, but isn't OK either.
 const NOT_OK = [["stopped", "stopped"], ["starting", "not ready"], ["refused", "responding only with 4xx"], ["denied", "refusing most requests"], ["abandoned", "not responding"], ["steps", "with failing steps"], ["uncounted", "in an unknown state"]];
+const UNKNOWN = { level: "idle", troubles: [{ level: "slow", kind: "uncounted", says: "Unknown" }] };
 const errorRate = (fn) => (fn.calls ? fn.errors / fn.calls : -1);
 const byName = (a, b) => (a.name < b.name ? -1 : 1);
 const ORDERS = {
@@ -45,7 +46,7 @@ const GROUPS = [["", "All", () => true], ["look", "Need attention", isUnhealthy]
 const MIN_FUNCTIONS_FOR_GROUPS = 10;
 
 export function FunctionsPage({ query, me }) {
-  const { value, error } = useQuery(...FUNCTION_LIST_QUERY, 2);
+  const { value, error, isStale } = useQuery(...FUNCTION_LIST_QUERY, 2);
   const filter = query.get("filter") ?? "", setFilter = (filter) => setParams({ filter });
   const order = Object.hasOwn(ORDERS, query.get("order")) ? query.get("order") : "state", setOrder = (order) => setParams({ order });
   const [group, , isInGroup] = GROUPS.find(([id]) => id === query.get("show")) ?? GROUPS[0];
@@ -64,7 +65,7 @@ export function FunctionsPage({ query, me }) {
     return () => removeEventListener("keydown", focusOnSlash);
   }, []);
   if (!value) return html`<${Placeholder} title="Functions" error=${error} />`;
-  const all = value.functions;
+  const all = isStale ? value.functions.map((fn) => ({ ...fn, ...UNKNOWN })) : value.functions;
   if (!all.length) return me.may.all ? html`<${Welcome} />` : html`<h1>Functions</h1><p class="empty">Your key may call none of them.</p>`;
   const needle = filter.toLowerCase();
   const matches = (fn) => fn.name.toLowerCase().includes(needle) || fn.http?.host?.includes(needle) || (needle === "public" && isExposed(fn)) || fn.preview?.toLowerCase() === needle || fn.troubles.some((condition) => condition.says.toLowerCase().includes(needle));
@@ -120,8 +121,8 @@ function headline(all) {
 
 function totals(all) {
   const sum = (name) => all.reduce((total, fn) => total + fn[name], 0);
-  if (!sum("calls")) return "No calls in the last 5 minutes";
-  return `${rate(sum("rate"))} calls per second. In the last 5 minutes ${sum("errors") ? percent(sum("errors") / sum("calls")) : "none"} failed`;
+  if (!sum("calls")) return "No calls of the current versions in the last 5 minutes";
+  return `${rate(sum("rate"))} calls per second. In the last 5 minutes, ${sum("errors") ? percent(sum("errors") / sum("calls")) : "none"} of the current versions’ calls failed`;
 }
 
 function savings(all) {

@@ -218,6 +218,17 @@ def test_a_call_s_page_reports_an_outage_and_recovers(shop, open_dashboard, cons
     expect(heading).to_contain_text("plain succeeded")
 
 
+def test_no_function_is_ok_while_the_job_service_is_silent(shop, open_dashboard, console):
+    console.expected_statuses = (502, 503, 504)
+    page = open_dashboard(shop, shop.admin)
+    states = page.locator(".row .state")
+    expect(states.first).to_be_visible()
+    with stalled(until(lambda: shop.machine.controller().get("jobs"), "the job service")):
+        expect(page.get_by_role("heading", level=1)).to_contain_text("in an unknown state")
+        assert {*states.all_inner_texts()} == {"Unknown"}
+    expect(states.first).not_to_have_text("Unknown")
+
+
 def test_a_call_that_was_opened_during_an_outage_appears_after_it(shop, open_dashboard, console):
     console.expected_statuses = (502, 503, 504)
     id = call_id(shop, "plain")
