@@ -88,7 +88,7 @@ FOR_ANY_RELEASE = frozenset(
     | {"ls", "inspect", "logs", "calls", "top", "nodes", "versions", "diff"}
     | {"jobs ls", "jobs inspect", "jobs result", "jobs steps"}
     | {"secret ls", "keys ls", "keys shared", "volume ls"}
-    | {"call", "submit", "map", "publish"}
+    | {"call", "submit", "publish"}
     | {"up", "down", "backup", "restore", "rebuild", "keys init"}
 )
 

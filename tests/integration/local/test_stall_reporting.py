@@ -200,7 +200,7 @@ def test_a_backlog_is_counted_for_those_who_may_see_it_and_is_never_guessed(moni
     ages = monitor.metrics("funker_oldest_job_age_seconds")
     assert float(ages.partition('{function="import",state="due"}')[2].split()[0]) >= 1
 
-    token = machine.funker.ok("keys", "create", "add", "--call", "add", "--json").json["token"]
+    token = machine.funker.ok("keys", "create", "ann", "--call", "add", "--json").json["token"]
     until(lambda: page_for(monitor.port, token, "waiting_jobs") == {}, "the key")
     assert gauges(monitor._replace(token=token)) == {}
 

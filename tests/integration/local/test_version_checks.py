@@ -45,6 +45,7 @@ REFUSED = [
     "open",
     "invite add",
     "mcp add",
+    "map add",
     "jobs run add",
     "jobs cancel -y JOB",
     "jobs retry -y JOB",
