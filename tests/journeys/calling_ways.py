@@ -26,6 +26,10 @@ async def _awaited(job):
     return await job
 
 
+async def _only_of_group(name, arguments):
+    return _only(await (await funker.aio.submit_many(name, [arguments])))
+
+
 def _streamed(arguments):
     return {**arguments, "is_streamed": True}
 
@@ -51,6 +55,7 @@ DIRECT_WAYS = {
         funker.function(name).later(priority=1).submit(arguments).result()
     ),
     "aio.call": lambda name, arguments: asyncio.run(funker.aio.call(name, **arguments)),
+    "aio.submit_many": lambda name, arguments: asyncio.run(_only_of_group(name, arguments)),
     "aio.Client.call": lambda name, arguments: asyncio.run(
         _with_client(lambda client: client.call(name, arguments))
     ),
