@@ -59,7 +59,7 @@ class _Run:
             require_allow_lists(project, request.functions, deployer.before)
         orphans = orphans_of(self.backend, request, deployer.before)
         report_orphans(request, orphans)
-        to_remove = orphans if request.prune else []
+        to_remove = orphans.known if request.prune else []
         deployer.together |= {*to_remove}
         unclaimed = self._unclaimed_volumes()
         plans = self._plan()

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 
 from funker.backends.interfaces.function_reader import FunctionReader
 from funker.deploy.request import DeployRequest
-from funker.deploy.workers.procfile_workers import other_workers
+from funker.deploy.workers.procfile_workers import Workers, other_workers
 from funker.progress_log import report_warning
 from funker.project.scope import ProjectScope
 from funker.spec import FunctionSpec
@@ -24,22 +24,27 @@ def of_project(project: ProjectScope, deployed: Mapping[str, FunctionSpec]) -> l
 
 def orphans_of(
     backend: FunctionReader, request: DeployRequest, deployed: Mapping[str, FunctionSpec]
-) -> list[str]:
+) -> Workers:
     """Return the orphans. A deploy of some of a project's functions has none."""
     if request.project and request.is_named:
-        return []
+        return Workers([], [])
     # A preview chooses its names freely, so it mustn't pass for the app of a worker.
     apps = [each.name for each in request.functions if not is_preview(each.config.labels)]
     workers = other_workers(backend, deployed, apps)
     in_project = of_project(request.project, deployed) if request.project else []
-    return [*in_project, *workers.known]
+    return workers._replace(known=[*in_project, *workers.known])
 
 
-def report_orphans(request: DeployRequest, orphans: Sequence[str]) -> None:
+def report_orphans(request: DeployRequest, orphans: Workers) -> None:
     """Warn of the orphans that stay deployed."""
     can_prune = bool(request.project.label if request.project else request.about.app)
-    for name in () if request.prune else orphans:
+    for name in () if request.prune else orphans.known:
         remedy = "A deploy with `--prune`" if can_prune else f"`funker rm {name}`"
         report_warning(
             f"{name} is no longer part of the app, but stays deployed. {remedy} removes it"
+        )
+    for name in orphans.presumed:
+        report_warning(
+            f"{name} seems to be a worker that is no longer in the Procfile, but its deploy didn't "
+            f"record its app. If so, `funker rm {name}` removes it"
         )
