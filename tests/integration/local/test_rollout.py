@@ -76,7 +76,8 @@ class Callers:
 def test_no_call_waits_for_a_new_version_to_load(
     shared_machine, isolation: str, replicas: int, load_s: float
 ) -> None:
-    wanted = {"isolation": isolation, "replicas": replicas}
+    # Without `preload`, each call would load the module, and so wait for the callers.
+    wanted = {"isolation": isolation, "replicas": replicas, "preload": isolation == "process"}
     shared_machine.deploy(LOADS.format(seconds=0, version=1), **wanted)
     with Callers(shared_machine, threads=2) as callers:
         code = LOADS_DURING_CALLS.format(seconds=load_s, counters=callers.counters)
