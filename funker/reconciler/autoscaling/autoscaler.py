@@ -275,7 +275,9 @@ class _ScaleState:
             self.history.since = self.served_at = now
             self.first_replica_deadline = now + FIRST_REPLICA_TIMEOUT_S
             self.history.reset_backoff()
-            if not self.applied_replicas and (self.status.free or self.status.busy):
+            # The stop before a new version may have been too brief to be observed.
+            was_stopped = not self.applied_replicas or function.spec.stops_first
+            if was_stopped and (self.status.free or self.status.busy):
                 self.stopping_until = now + STOPPING_REPLICA_TIMEOUT_S
         if function.wanted == self.applied_replicas:
             return []

@@ -508,6 +508,19 @@ def test_a_replica_that_is_stopping_does_not_end_the_wait_for_a_new_version(
     assert swarm.wanted() == (0 if new_replica_works else 1)
 
 
+def test_the_old_replica_does_not_end_the_wait_if_its_stop_was_too_brief_to_observe() -> None:
+    swarm = Swarm(add_function(1, scale=ScalePolicy(min=0, idle=3), update_order="stop-first"))
+    swarm.metrics["add"] = {"free": 1}
+    swarm.run(1)
+    swarm.update_function(labels={NUMBER_LABEL: "2"})
+    swarm.run(1)
+
+    swarm.metrics["add"] = {"free": 0}
+    swarm.run(60)
+
+    assert swarm.wanted() == 1
+
+
 def test_a_function_scales_to_zero_if_its_first_replica_never_joins() -> None:
     swarm = Swarm(add_function(1, scale=ScalePolicy(min=0, idle=5)))
     swarm.metrics["add"] = {"free": 0}
