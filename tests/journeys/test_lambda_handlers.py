@@ -87,7 +87,8 @@ def path():
         local("process", OWN, id="process"),
         local("none", SHARED, id="none"),
         swarm("container", OWN, id="container"),
-        swarm("process", DENIED, id="process"),
+        swarm("process", OWN, id="process"),
+        swarm("process --preload", DENIED, id="preload"),
         swarm("none", SHARED, id="none"),
     ],
 )
@@ -97,7 +98,8 @@ def test_an_isolated_call_has_its_own_tmp_or_the_deploy_warns(
     if platform.backend.name == "local":
         require_namespaces()
     source = write(platform, file, SOURCES[file])
-    done = platform.funker.ok("deploy", f"--isolation={isolation}", "--max=1", source, timeout=300)
+    options = f"--isolation={isolation} --max=1".split()
+    done = platform.funker.ok("deploy", *options, source, timeout=300)
     assert ("Write to the directory in TMPDIR" in done.stderr) == (expected == DENIED)
     assert write_twice(platform, source.name, path) == expected
     assert not path.exists()
