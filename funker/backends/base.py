@@ -11,8 +11,7 @@ from typing import Protocol
 from funker.backends.interfaces.backups import BackupManager
 from funker.backends.interfaces.combined import DeployBackend, SignInBackend
 from funker.backends.interfaces.controller import ControllerManager
-from funker.backends.interfaces.holds import HoldManager
-from funker.backends.interfaces.replicas import ReplicaManager
+from funker.backends.interfaces.replicas import HoldManager, ReplicaManager
 from funker.backends.interfaces.services import ServiceManager
 from funker.backends.interfaces.volumes import VolumeManager
 

@@ -55,6 +55,7 @@ class FleetSnapshot(NamedTuple):
     functions: Sequence[DeployedFunction] = ()
     #: The functions whose replicas are all unhealthy.
     unhealthy: Collection[str] = ()
+    adopted: Sequence[DeployedFunction] = ()
 
 
 class Controller[S](Protocol):

@@ -15,6 +15,5 @@ call_encoding    encodes arguments as CALL messages, and decodes results
 failed_responses turns a response with a status of 400 or more into an error
 call_context     the ID, trace context and job of the call that this process is handling
 caller_settings  client configuration from environment variables
-caller_warnings  issues warnings at the calling program's line
 transport        carries calls to a router, or directly to a replica
 """

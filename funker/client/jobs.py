@@ -11,15 +11,17 @@ from __future__ import annotations
 
 import contextlib
 import json
+import sys
 import time
+import warnings
 from base64 import b64decode
 from collections.abc import Callable, Generator, Mapping
+from types import FrameType
 from typing import Any, TypeVar
 
 from funker.client import call_encoding, effects, failed_responses, jobs_api
 from funker.client.builtin_request import BuiltinRequest
 from funker.client.caller_settings import max_body, own_service
-from funker.client.caller_warnings import warn_caller
 from funker.client.early_effects import Effect
 from funker.client.transport import pool
 from funker.protocol.attached import ATTACHED
@@ -155,7 +157,7 @@ class Job:
 def submitted(reply: jobs_api.Submitted) -> Job:
     """Return the job of a submission, and issue its warnings at the line that submitted it."""
     for text in reply.get("warnings", ()):
-        warn_caller(text)
+        _warn_caller(text)
     return Job(reply["id"])
 
 
@@ -236,3 +238,13 @@ async def send_jobs_request_async(request: BuiltinRequest[T]) -> T:
     else:
         outcome = await event_loop.run(call)
     return request.result(outcome)
+
+
+def _warn_caller(text: str) -> None:
+    """Issue a `UserWarning` at the first line outside this package."""
+    level = 1
+    frame: FrameType | None = sys._getframe()
+    while frame is not None and frame.f_globals.get("__name__", "").startswith("funker."):
+        frame = frame.f_back
+        level += 1
+    warnings.warn(text, stacklevel=level)

@@ -4,7 +4,7 @@ The reconciler runs them, because it doesn't depend on the job store or its node
 contain credentials: no module prints or logs them, or passes them on a command line.
 
 urls          validates the URLs, and defines the secrets that store them
-problems      turns the status of the controller and the functions into problems (pure)
+problems      selects the conditions that notifications report (pure)
 alerts        decides when a problem begins and ends, and what each channel is told (pure)
 stored_state  the JSON form of that state (pure)
 messages      the text of a notification (pure)

@@ -22,7 +22,8 @@ from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import NamedTuple
 
-from funker.notifications.problems import Observation, Problem, ProblemKey
+from funker.notifications.problems import Observation, is_about_nodes, is_event, is_outage
+from funker.protocol.conditions import Condition, ConditionKey
 
 #: An alert fires once its problem has lasted this long.
 FIRING_DELAY_S = 60.0
@@ -62,7 +63,7 @@ class ChangeKind(StrEnum):
 
 class Change(NamedTuple):
     kind: ChangeKind
-    problem: Problem
+    problem: Condition
     #: None for a line without times.
     began_at: float | None = None
     #: None while the problem lasts.
@@ -81,7 +82,7 @@ class Receipt(NamedTuple):
 
 @dataclass(frozen=True)
 class Alert:
-    problem: Problem
+    problem: Condition
     phase: Phase
     began_at: float
     #: When the problem was first seen to be over. None while it lasts.
@@ -128,7 +129,7 @@ def on_restored(state: State, now: float) -> State:
     alerts = [
         replace(alert, receipts={id: r._replace(at=now) for id, r in alert.receipts.items()})
         for alert in state.alerts
-        if alert.problem.is_event or (alert.receipts and not alert.problem.is_about_nodes)
+        if is_event(alert.problem) or (alert.receipts and not is_about_nodes(alert.problem))
     ]
     return State(alerts, dict.fromkeys(state.channels, Channel()))
 
@@ -160,7 +161,7 @@ def on_observation(state: State, observation: Observation, now: float) -> State:
 
 def _grouped_with_nodes(
     alerts: Sequence[Alert],
-    before: Mapping[ProblemKey, Alert],
+    before: Mapping[ConditionKey, Alert],
     observation: Observation,
     now: float,
 ) -> Iterator[Alert]:
@@ -169,13 +170,13 @@ def _grouped_with_nodes(
     The node and what ran on it are noticed at different times. Otherwise the first of them would be
     sent alone, and the others only after `MESSAGE_INTERVAL_S`.
     """
-    present = {problem.key for problem in observation.problems if not problem.is_event}
+    present = {problem.key for problem in observation.problems if not is_event(problem)}
     new = {key for key in present if before[key].phase == Phase.PENDING}
-    fires = any(key.is_lost_node for key in new) and any(
+    fires = any(key.kind == "node" for key in new) and any(
         alert.problem.key in new and alert.phase == Phase.FIRING for alert in alerts
     )
     resolves = any(
-        alert.problem.key.is_lost_node and alert.phase == Phase.RESOLVED for alert in alerts
+        alert.problem.kind == "node" and alert.phase == Phase.RESOLVED for alert in alerts
     )
     for alert in alerts:
         absent_s = 0.0 if alert.absent_since is None else now - alert.absent_since
@@ -190,22 +191,22 @@ def _grouped_with_nodes(
             yield alert
 
 
-def _began_at(problem: Problem, vanished: Iterable[Alert], now: float) -> float:
+def _began_at(problem: Condition, vanished: Iterable[Alert], now: float) -> float:
     """Return when a new problem began. An outage whose symptom changes doesn't start over."""
     earlier = (
         alert.began_at
         for alert in vanished
         if alert.phase == Phase.PENDING
-        and alert.problem.key.function == problem.key.function
-        and alert.problem.is_outage
-        and problem.is_outage
+        and alert.problem.subject == problem.subject
+        and is_outage(alert.problem)
+        and is_outage(problem)
     )
     return min(earlier, default=now)
 
 
 def _merged(resolved: Iterable[Alert], state: State, now: float) -> Iterable[Alert]:
     """Merge the alerts of a problem that the same channels have missed, which bounds the state."""
-    merged: dict[tuple[ProblemKey, tuple[ChangeKind | None, ...]], Alert] = {}
+    merged: dict[tuple[ConditionKey, tuple[ChangeKind | None, ...]], Alert] = {}
     for alert in resolved:
         group = (alert.problem.key, tuple(_change(alert, id, now) for id in state.channels))
         first = merged.setdefault(group, alert)
@@ -215,8 +216,8 @@ def _merged(resolved: Iterable[Alert], state: State, now: float) -> Iterable[Ale
     return merged.values()
 
 
-def _on_present(alert: Alert, problem: Problem, now: float) -> Alert:
-    is_firing = problem.is_event or _elapsed(alert.began_at, now) >= FIRING_DELAY_S
+def _on_present(alert: Alert, problem: Condition, now: float) -> Alert:
+    is_firing = is_event(problem) or _elapsed(alert.began_at, now) >= FIRING_DELAY_S
     phase = Phase.FIRING if is_firing else alert.phase
     return replace(alert, problem=problem, phase=phase, absent_since=None)
 
@@ -266,7 +267,7 @@ def _changes(state: State, channel_id: str, now: float) -> list[Change]:
             kind or ChangeKind.REMINDER,
             alert.problem,
             alert.began_at,
-            None if alert.problem.is_event else alert.absent_since,
+            None if is_event(alert.problem) else alert.absent_since,
             alert.occurrences,
         )
         for alert, kind in kinds
@@ -279,7 +280,7 @@ def _change(alert: Alert, channel_id: str, now: float) -> ChangeKind | None:
     receipt = alert.receipts.get(channel_id)
     if alert.phase == Phase.PENDING:
         return None
-    if alert.problem.is_event:
+    if is_event(alert.problem):
         return None if receipt else ChangeKind.BEGAN
     if alert.phase == Phase.RESOLVED:
         if receipt is None:
@@ -290,13 +291,15 @@ def _change(alert: Alert, channel_id: str, now: float) -> ChangeKind | None:
     if not _is_open(alert):
         return None
     age_s = _elapsed(receipt.at, now)
-    if alert.problem.last_failure_at > receipt.last_failure_at and age_s >= UPDATE_INTERVAL_S:
+    if alert.problem.at > receipt.last_failure_at and age_s >= UPDATE_INTERVAL_S:
         return ChangeKind.BEGAN
     return ChangeKind.REMINDER if age_s >= REMINDER_INTERVAL_S else None
 
 
 def _is_open(alert: Alert) -> bool:
-    return alert.phase == Phase.FIRING and alert.absent_since is None and not alert.problem.is_event
+    return (
+        alert.phase == Phase.FIRING and alert.absent_since is None and not is_event(alert.problem)
+    )
 
 
 def on_delivered(state: State, channel_id: str, changes: Sequence[Change], now: float) -> State:
@@ -306,7 +309,7 @@ def on_delivered(state: State, channel_id: str, changes: Sequence[Change], now: 
     for alert in state.alerts:
         if kind := kinds.get((alert.problem.key, alert.began_at)):
             phase = Phase.RESOLVED if kind == ChangeKind.MISSED else alert.phase
-            receipt = Receipt(now, alert.problem.last_failure_at, phase == Phase.RESOLVED)
+            receipt = Receipt(now, alert.problem.at, phase == Phase.RESOLVED)
             receipts = {**alert.receipts, channel_id: receipt}
             alerts.append(replace(alert, phase=phase, receipts=receipts))
         else:

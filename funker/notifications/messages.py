@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 from typing import Literal, NamedTuple
 
 from funker.notifications.alerts import Change, ChangeKind
-from funker.notifications.problems import shortened
+from funker.notifications.problems import is_event, shortened
 
 #: A message lists at most this many changes, and counts the others.
 MAX_LINES = 10
@@ -69,7 +69,7 @@ def compose(changes: Sequence[Change], swarm: str = "") -> Message:
     causes = {change.problem.cause for change in changes}
 
     def position(change: Change) -> tuple[object, ...]:
-        function = change.problem.key.function
+        function = change.problem.subject
         is_effect = bool(change.problem.cause)
         return kinds.index(change.kind), bool(function), is_effect, function not in causes, function
 
@@ -104,18 +104,18 @@ def _with_merged_events(changes: Sequence[Change]) -> Iterator[Change]:
     """Keep only the latest event of each function, so that repeats can't displace other lines."""
     events: dict[str, list[Change]] = {}
     for change in changes:
-        if change.problem.is_event:
-            events.setdefault(change.problem.key.function, []).append(change)
+        if is_event(change.problem):
+            events.setdefault(change.problem.subject, []).append(change)
         else:
             yield change
     for of_function in events.values():
         *earlier, latest = sorted(of_function, key=lambda change: change.began_at or 0.0)
-        text = latest.problem.text + (f" (+{len(earlier)} earlier)" if earlier else "")
-        yield latest._replace(problem=latest.problem._replace(text=text))
+        text = latest.problem.message + (f" (+{len(earlier)} earlier)" if earlier else "")
+        yield latest._replace(problem=latest.problem._replace(message=text))
 
 
 def _line(change: Change) -> str:
-    line = f"{_LINE_PREFIXES[change.kind]}: {change.problem.text}"
+    line = f"{_LINE_PREFIXES[change.kind]}: {change.problem.message}"
     return line if change.began_at is None else f"{line} ({_times(change, change.began_at)} UTC)"
 
 
@@ -123,7 +123,7 @@ def _times(change: Change, began_at: float) -> str:
     """Return when the problem began and ended, in UTC."""
     began = datetime.fromtimestamp(began_at, UTC)
     if change.ended_at is None:
-        return f"{'at' if change.problem.is_event else 'since'} {began:%Y-%m-%d %H:%M}"
+        return f"{'at' if is_event(change.problem) else 'since'} {began:%Y-%m-%d %H:%M}"
     ended = datetime.fromtimestamp(change.ended_at, UTC)
     day = "" if ended.date() == began.date() else f"{ended:%Y-%m-%d} "
     count = f"{change.occurrences} times " if change.occurrences > 1 else ""

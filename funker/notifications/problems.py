@@ -1,4 +1,4 @@
-"""Turns the status of the controller and the functions into problems. Pure.
+"""Selects the conditions that notifications report, and words each as one line. Pure.
 
 A problem is a condition of the controller, a function's condition of level `bad`, or an automatic
 rollback. Previews are left out. A condition also disappears from the status when the component that
@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from funker.admin.dashboard_api import FailedJobCounts, FailureCount
 from funker.names.environments import Environment, Environments
-from funker.protocol.conditions import Condition
+from funker.protocol.conditions import Condition, ConditionKey
 from funker.protocol.status import FunctionStatus, RouterStatus
 from funker.telemetry.controller_conditions import (
     diagnose_controller,
@@ -64,48 +64,24 @@ _SOURCES: Mapping[tuple[bool, str], frozenset[Source]] = {
 }
 
 
-class ProblemKey(NamedTuple):
-    """Identifies a problem. Its text can't, because the numbers in it change."""
-
-    #: Empty for the controller.
-    function: str
-    kind: str
-    #: As in `Condition`.
-    instance: str = ""
-
-    @property
-    def is_lost_node(self) -> bool:
-        return not self.function and self.kind == "node"
+def is_event(problem: Condition) -> bool:
+    """Whether it is reported once, without a delay and without a resolution."""
+    return problem.kind == "rollback"
 
 
-class Problem(NamedTuple):
-    key: ProblemKey
-    text: str
-    #: The function that causes the problem, if it is another one.
-    cause: str = ""
-    #: The function's version.
-    version: int = 0
-    #: For failed jobs, when the latest one failed. A later time is reported again.
-    last_failure_at: float = 0.0
+def is_outage(problem: Condition) -> bool:
+    """Whether a function's calls fail. One outage may show as several of these in turn."""
+    return bool(problem.subject) and problem.kind in _OUTAGE_KINDS
 
-    @property
-    def is_event(self) -> bool:
-        """Whether this is reported once, without a delay and without a resolution."""
-        return self.key.kind == "rollback"
 
-    @property
-    def is_outage(self) -> bool:
-        """Whether the function's calls fail. One outage may show as several of these in turn."""
-        return bool(self.key.function) and self.key.kind in _OUTAGE_KINDS
-
-    @property
-    def is_about_nodes(self) -> bool:
-        """Whether this concerns the nodes or what runs the controller, rather than stored data."""
-        return not self.key.function and self.key.kind not in ("backup", "unauthorized")
+def is_about_nodes(problem: Condition) -> bool:
+    """Whether it concerns the nodes or what runs the controller, rather than stored data."""
+    return not problem.subject and problem.kind not in ("backup", "unauthorized")
 
 
 class Observation(NamedTuple):
-    problems: Sequence[Problem] = ()
+    #: Each has its whole line as `message`, and the function's version as `since`.
+    problems: Sequence[Condition] = ()
     #: The sources that have responded.
     sources: frozenset[Source] = frozenset(Source)
     #: The version of each function whose latest call has failed, or that has had no recent call.
@@ -113,24 +89,24 @@ class Observation(NamedTuple):
     #: False if there are so many failed jobs that a function's may not have been counted.
     has_all_failed_jobs: bool = True
     #: The keys of problems, by the keys under which they were saved up to release 0.4.0.
-    current_keys: Mapping[ProblemKey, ProblemKey] = {}
+    current_keys: Mapping[ConditionKey, ConditionKey] = {}
 
     @property
     def is_complete(self) -> bool:
         """Whether all components have responded."""
         return self.sources | {Source.SETTLED_ROUTER} == frozenset(Source)
 
-    def covers(self, problem: Problem) -> bool:
+    def covers(self, problem: Condition) -> bool:
         """Whether this observation would include the problem if it still existed."""
         function, kind, _ = problem.key
         if kind == "jobs" and function and not self.has_all_failed_jobs:
             return False
         return self.sources >= _SOURCES.get((bool(function), kind), frozenset(Source))
 
-    def shows_recovery(self, problem: Problem) -> bool:
+    def shows_recovery(self, problem: Condition) -> bool:
         """Whether an absent problem has ended. Call errors also vanish when the calls stop."""
         function, kind, _ = problem.key
-        return kind != "errors" or self.without_success.get(function) != problem.version
+        return kind != "errors" or self.without_success.get(function) != problem.since
 
 
 class Status(NamedTuple):
@@ -187,13 +163,12 @@ def observe(status: Status) -> Observation:
     )
 
 
-def _current_keys(conditions: Iterable[Condition]) -> Iterator[tuple[ProblemKey, ProblemKey]]:
+def _current_keys(conditions: Iterable[Condition]) -> Iterator[tuple[ConditionKey, ConditionKey]]:
     """Up to release 0.4.0, a saved key had the message in place of the instance."""
     for condition in conditions:
         if condition.instance:
-            key = ProblemKey(condition.subject, condition.kind, condition.instance)
             length = _FORMER_ROLLBACK_CHARS if condition.kind == "rollback" else None
-            yield key._replace(instance=condition.message[:length]), key
+            yield condition.key._replace(instance=condition.message[:length]), condition.key
 
 
 def is_current(age_s: float | None) -> bool:
@@ -228,29 +203,31 @@ def _monitored_functions(router: RouterStatus) -> dict[str, FunctionStatus]:
     }
 
 
-def _controller_problem(condition: Condition) -> Problem:
+def _controller_problem(condition: Condition) -> Condition:
     # A remedy is never truncated, because a part of a command may do something else.
     remedy = f": {one_line(condition.hint)}" if condition.hint else ""
     says = shortened(condition.message, max(MAX_TEXT_CHARS - len(remedy), MAX_TEXT_CHARS // 2))
-    return Problem(ProblemKey("", condition.kind, condition.instance), says + remedy)
+    return Condition("bad", condition.kind, says + remedy, instance=condition.instance)
 
 
 def _function_problems(
     name: str, function: FunctionStatus, conditions: Sequence[Condition]
-) -> Iterator[Problem]:
+) -> Iterator[Condition]:
     version = function.version or 0
     for condition in conditions:
         text = shortened(f"{name}: {condition.message}")
         # During an upgrade, the previous release reports a saved rollback without its instance.
         if condition.kind == "rollback" and condition.instance:
-            yield Problem(ProblemKey(name, "rollback", condition.instance), text)
+            yield Condition("bad", "rollback", text, subject=name, instance=condition.instance)
         elif condition.level == "bad" and condition.kind != "jobs":  # that count may be stale
-            yield Problem(ProblemKey(name, condition.kind), text, condition.cause, version)
+            yield Condition(
+                "bad", condition.kind, text, subject=name, cause=condition.cause, since=version
+            )
 
 
 def _job_problems(
     jobs: FailedJobCounts, functions: Mapping[str, FunctionStatus]
-) -> Iterator[Problem]:
+) -> Iterator[Condition]:
     for name, failures in jobs["failed"].items():
         if name in functions:
             count = failures["count"]
@@ -258,7 +235,7 @@ def _job_problems(
             if jobs.get("is_partial"):
                 text += " or more"
             text = shortened(text + _latest_job(failures, count))
-            yield Problem(ProblemKey(name, "jobs"), text, last_failure_at=failures["last_at"])
+            yield Condition("bad", "jobs", text, subject=name, at=failures["last_at"])
     refused = [failures for name, failures in jobs["unauthorized"].items() if name in functions]
     if refused:
         count = sum(failures["count"] for failures in refused)
@@ -268,7 +245,7 @@ def _job_problems(
         )
         latest = max(refused, key=lambda failures: failures["last_at"])
         text = shortened(text + _latest_job(latest, count))
-        yield Problem(ProblemKey("", "unauthorized"), text, last_failure_at=latest["last_at"])
+        yield Condition("bad", "unauthorized", text, at=latest["last_at"])
 
 
 def _latest_job(failures: FailureCount, count: int) -> str:

@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Any
 
 from funker.notifications.alerts import Alert, Channel, Phase, Receipt, State, on_restored
-from funker.notifications.problems import Problem, ProblemKey
+from funker.protocol.conditions import Condition
 
 #: Increment it for changes that older releases would misread.
 FORMAT = 1
@@ -19,7 +19,11 @@ def encode(state: State) -> bytes:
         "channels": {id: channel._asdict() for id, channel in state.channels.items()},
         "alerts": [
             {
-                **alert.problem._asdict(),
+                "key": alert.problem.key,
+                "text": alert.problem.message,
+                "cause": alert.problem.cause,
+                "version": alert.problem.since,
+                "last_failure_at": alert.problem.at,
                 "phase": alert.phase,
                 "began_at": alert.began_at,
                 "absent_since": alert.absent_since,
@@ -62,19 +66,23 @@ def needs_saving(state: State, saved: State) -> bool:
 
 def _without_details(state: State) -> State:
     alerts = [
-        replace(alert, problem=Problem(alert.problem.key, "", version=alert.problem.version))
+        replace(alert, problem=alert.problem._replace(message="", cause="", at=0.0))
         for alert in state.alerts
     ]
     return replace(state, alerts=alerts)
 
 
 def _decode_alert(fields: Any) -> Alert:
-    problem = Problem(
-        ProblemKey(*map(str, fields["key"])),
+    subject, kind, instance = fields["key"]
+    problem = Condition(
+        "bad",
+        kind,
         str(fields["text"]),
-        str(fields["cause"]),
-        int(fields["version"]),
-        float(fields["last_failure_at"]),
+        subject=str(subject),
+        cause=str(fields["cause"]),
+        since=int(fields["version"]),
+        at=float(fields["last_failure_at"]),
+        instance=str(instance),
     )
     receipts = {
         id: Receipt(float(at), float(last_failure_at), bool(is_resolved))

@@ -19,6 +19,7 @@ ControllerKind = Literal[
     "gateway",
     "jobs",
     "engine",  # only the reconciler knows it, so it appears only in notifications
+    "unauthorized",  # jobs didn't run for lack of a permission; also only in notifications
     "store",
     "paused",
     "node",
@@ -101,6 +102,14 @@ Kind = ControllerKind | FunctionKind | CauseKind
 _JSON_KEYS = {"message": "says", "hint": "remedy"}
 
 
+class ConditionKey(NamedTuple):
+    """Identifies a condition over time. Its message can't, because the numbers in it change."""
+
+    subject: str
+    kind: str
+    instance: str = ""
+
+
 class Condition(NamedTuple):
     level: Level
     kind: Kind
@@ -119,13 +128,18 @@ class Condition(NamedTuple):
     median_ms: float | None = None
     #: The baseline p50 latency.
     was_ms: float | None = None
-    #: The Unix time until which it is `awake`, or since which it is `recovering`. 0 if it has none.
+    #: The Unix time until which it is `awake`, since which it is `recovering`, or at which the
+    #: latest of its jobs failed. 0 if it has none.
     at: float = 0.0
     #: Distinguishes a subject's conditions of the same kind, as the name of a lost node does.
     instance: str = ""
     #: The message for those who may not see `cause`, or else the call's error that it quotes. Empty
     #: if it has neither. Not in the JSON.
     redacted: str = ""
+
+    @property
+    def key(self) -> ConditionKey:
+        return ConditionKey(self.subject, self.kind, self.instance)
 
     def aged_by(self, seconds: float) -> Self:
         return self._replace(age_s=round(self.age_s + seconds, 1))

@@ -19,5 +19,5 @@ expiry            removes expired environments
 recovery          cleans up after commands that were interrupted or killed
 unhealthy         restarts functions whose replicas all fail their health check
 notifications     runs notifications and the heartbeat in a thread
-backups           runs scheduled backups in a thread
+backups           the controller of scheduled backups
 """

@@ -1,13 +1,13 @@
-"""Runs scheduled backups in a thread of the reconciler, if they are configured."""
+"""The controller of scheduled backups."""
 
 from __future__ import annotations
 
 import logging
-import threading
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 
+from funker.backends.controllers import Action, FleetSnapshot
 from funker.backup.scheduled import settings
-from funker.backup.scheduled.scheduler import BackupHost
+from funker.backup.scheduled.scheduler import BackupHost, Scheduler
 from funker.backup.scheduled.state import failure
 from funker.protocol.conditions import Condition
 from funker.protocol.errors import FunkerError
@@ -16,25 +16,27 @@ from funker.protocol.pause import is_paused
 log = logging.getLogger(__name__)
 
 
-def start(environ: Mapping[str, str], backend: BackupHost) -> Callable[[], Sequence[Condition]]:
-    """Start the thread, and return a function that returns its conditions."""
-    if not environ.get(settings.DESTINATION):
-        return lambda: ()
-    if is_paused(environ):
-        log.info("the controller is paused, so it makes no backups")
-        return lambda: ()
+class Backups:
+    def __init__(self, environ: Mapping[str, str], backend: BackupHost) -> None:
+        #: None if no backups are made.
+        self._scheduler: Scheduler | None = None
+        self._settings_error = ""
+        if not environ.get(settings.DESTINATION):
+            return
+        if is_paused(environ):
+            log.info("the controller is paused, so it makes no backups")
+            return
+        try:
+            if backups := settings.parse(environ):
+                login_name = environ.get(settings.LOGIN_FILE, "")
+                self._scheduler = Scheduler(backend, backups, login_name=login_name)
+        except FunkerError as error:  # functions must still scale
+            log.error(error)
+            self._settings_error = error.message
 
-    # Imported here, so that a controller without backups doesn't load it.
-    from funker.backup.scheduled.scheduler import Scheduler
-
-    try:
-        backups = settings.parse(environ)
-    except FunkerError as error:  # functions must still scale
-        log.error(error)
-        condition = failure(f"backups can't be scheduled: {error.message}")
-        return lambda: [condition]
-    if backups is None:
-        return lambda: ()
-    scheduler = Scheduler(backend, backups, login_name=environ.get(settings.LOGIN_FILE, ""))
-    threading.Thread(target=scheduler.run, name="funker-backups", daemon=True).start()
-    return scheduler.conditions
+    def reconcile(self, _: FleetSnapshot) -> Iterator[Action | Condition]:
+        if self._settings_error:
+            yield failure(f"backups can't be scheduled: {self._settings_error}")
+        if self._scheduler is not None:
+            yield from self._scheduler.conditions()
+            yield Action("schedule a backup", self._scheduler.step)

@@ -28,12 +28,12 @@ from funker.backends.controllers import Controller, Controllers, FleetSnapshot
 from funker.backends.errors import BackendError
 from funker.backends.interfaces.fleet import Fleet
 from funker.backends.models import AdoptedObservation, DeployedFunction, Observation
-from funker.protocol.conditions import Condition
 from funker.protocol.errors import FunkerError
-from funker.reconciler import backups, notifications
+from funker.reconciler import notifications
 from funker.reconciler.adopted.prometheus import Prometheus
 from funker.reconciler.api import fleet_function
 from funker.reconciler.autoscaling.usage import DEFAULT_WINDOWS, Windows
+from funker.reconciler.backups import Backups
 from funker.reconciler.commands import (
     ActOnAdopted,
     Command,
@@ -92,16 +92,13 @@ class Reconciler:
         pending_functions: PendingFunctions = lambda: (),
         jobs_problem: JobsProblem = lambda: None,
         controllers: Sequence[Controller[FleetSnapshot]] = (),
-        backup_conditions: Callable[[], Sequence[Condition]] = lambda: (),
         prometheus_url: str = "",
         cpu_windows: Windows = DEFAULT_WINDOWS,
     ) -> None:
-        self._controllers = Controllers(controllers)
-        self._conditions: Sequence[Condition] = ()
         self._prometheus = Prometheus(prometheus_url)
+        self._controllers = Controllers([*controllers, self._prometheus])
         self._adopted: Sequence[DeployedFunction] = ()
         self._observe_adopted_at = math.inf
-        self._backup_conditions = backup_conditions
         self._fleet = fleet
         self._jobs_problem = jobs_problem
         self._rollouts = rollouts
@@ -222,7 +219,7 @@ class Reconciler:
         self._planner.rollouts.begin_observation()
         observed = await self._run_in(self._fleet_thread, self._read_fleet)
         self._engine.record_success()
-        self._conditions = observed.conditions
+        self._planner.conditions = observed.conditions
         self._planner.keys = observed.keys
         self._planner.observe_holds(observed.holds)
         self._planner.nat_networks = observed.nat_networks
@@ -236,14 +233,13 @@ class Reconciler:
         """Observe the fleet, and run the controllers. Blocks."""
         now = time.monotonic()
         observed = self._fleet.observe()
-        own = self._controllers.run(FleetSnapshot(now, observed.functions, self._planner.unhealthy))
+        unhealthy, adopted = self._planner.unhealthy, observed.adopted.services
+        own = self._controllers.run(FleetSnapshot(now, observed.functions, unhealthy, adopted))
         return observed._replace(conditions=[*observed.conditions, *own])
 
     def _record_adopted(self, observed: AdoptedObservation) -> None:
         self._adopted, valid_for_s, self._planner.traefiks = observed
         self._observe_adopted_at = time.monotonic() + valid_for_s
-        metrics = (service.adopted and service.adopted.settings.metric for service in self._adopted)
-        self._prometheus.watch({metric.query for metric in metrics if metric})
 
     async def _follow_adopted(self) -> bool:
         """Observe only the adopted services. If they have changed, act on that and return True."""
@@ -292,7 +288,6 @@ class Reconciler:
         return status
 
     async def _report(self) -> dict[str, Any]:
-        self._planner.conditions = [*self._backup_conditions(), *self._conditions]
         self._planner.adopted.readings = self._prometheus.readings
         self._planner.adopted.is_stale = self._engine.is_unreachable
         body = self._planner.snapshot(time.monotonic(), time.time(), self._pending_functions())
@@ -411,8 +406,12 @@ async def _serve() -> None:
             RolloutExecutor(backend, fleet),
             api_handler.context.deploys.pending_functions,
             backend.jobs_problem,
-            [Recovery(backend), Expiry(backend), UnhealthyRestarts(backend)],
-            backups.start(os.environ, backend),
+            [
+                Recovery(backend),
+                Expiry(backend),
+                UnhealthyRestarts(backend),
+                Backups(os.environ, backend),
+            ],
             os.environ.get("FUNKER_PROMETHEUS", ""),
             Windows(*map(float, os.environ.get("FUNKER_TEST_CPU_WINDOWS", "").split())),
         )

@@ -1,4 +1,8 @@
-"""Runs notifications and the heartbeat in a thread of the reconciler, if they are configured."""
+"""Runs notifications and the heartbeat in a thread of the reconciler, if they are configured.
+
+The notifier is no controller of the pass: it has to report that the pass is stuck, or that the
+engine gives it no snapshot. It reads only the router's status, and never lists the swarm.
+"""
 
 from __future__ import annotations
 

@@ -144,7 +144,7 @@ def test_each_random_outage_is_within_exactly_one_reported_period(seed):
         for (earlier, _), (later, _) in itertools.pairwise(sent):
             assert later - earlier >= alerts.MESSAGE_INTERVAL_S
         told = [(at, change) for at, changes in sent for change in changes]
-        told = [(at, change) for at, change in told if change.problem.key.function == "pay"]
+        told = [(at, change) for at, change in told if change.problem.subject == "pay"]
         periods = [(change.began_at, change.ended_at) for _, change in told if change.ended_at]
         for began, ended in outages:
             assert sum(first <= began and ended <= last for first, last in periods) == 1

@@ -77,7 +77,7 @@ class Simulation:
 
     def notified(self, function: str = "pay", channel: str = "chat") -> list[ChangeKind]:
         changes = (change for _, changes in self.sent[channel] for change in changes)
-        return [change.kind for change in changes if change.problem.key.function == function]
+        return [change.kind for change in changes if change.problem.subject == function]
 
 
 @pytest.fixture
@@ -245,20 +245,20 @@ def test_random_faults_keep_the_guarantees(seed: int) -> None:
             assert kinds == [BEGAN, ENDED] * (len(kinds) // 2)
         for name, at in visible_outages:  # something about it was still to be sent
             later = [change for when, changes in sent if when >= at for change in changes]
-            assert any(change.problem.key.function == name for change in later)
+            assert any(change.problem.subject == name for change in later)
     for name, at in visible_outages:  # the working channel knows within one interval
         by_then = [
             change
             for when, changes in simulation.sent["chat"]
             for change in changes
-            if change.problem.key.function == name and when <= at + alerts.MESSAGE_INTERVAL_S
+            if change.problem.subject == name and when <= at + alerts.MESSAGE_INTERVAL_S
         ]
         assert by_then[-1].ended_at is None or by_then[-1].ended_at > at
     for at, changes in simulation.sent["chat"]:
         latest = {change.problem.key: change for change in changes}
         for kind, problem, *_ in latest.values():
-            if kind == ENDED and problem.key.function:  # it isn't in a long outage
-                spans = outages[problem.key.function]
+            if kind == ENDED and problem.subject:  # it isn't in a long outage
+                spans = outages[problem.subject]
                 assert not any(
                     began + alerts.FIRING_DELAY_S <= at < ended for began, ended in spans
                 )

@@ -14,13 +14,12 @@ controller       `ControllerManager`, for `funker up`, `down` and `nodes`
 fleet            `Fleet`, for the reconciler's loop
 function_reader  `FunctionReader`, for code that lists functions or looks one up
 function_writer  `FunctionWriter`, for deploys, promotions and removals
-holds            `HoldManager`, for `funker wake`
 images           `ImageBuilder`, for `funker build`, and the build step of a deploy
 info             `BackendInfo`, for code that names the backend in its output, or in a backup
 keys             `KeyStore`, for `funker keys`, and for signing in
 notifications    `NotificationHost`, for the reconciler's notifications
 pending_deploys  `PendingDeployStore`, for `deploy.pending_deploys`
-replicas         `ReplicaManager`, for `funker scale` and `funker restart`, and automatic restarts
+replicas         `ReplicaManager` and `HoldManager`, for `funker scale`, `restart` and `wake`
 rollouts         `RolloutRecords`, for the steps of rollouts, and commands that follow them
 secrets          `SecretStore`, for `funker secret`
 services         `ServiceManager`, for adopted services and `funker up --traefik`

@@ -1,4 +1,4 @@
-"""The backend interface for `funker scale` and `funker restart`, and automatic restarts."""
+"""The interfaces for `funker scale`, `restart`, `wake` and `sleep`, and automatic restarts."""
 
 from __future__ import annotations
 
@@ -33,3 +33,16 @@ class ReplicaManager(Protocol):
         `only_if` marks an automatic restart, which gives way to any other change. If it is false
         after the preflight, nothing is replaced, and the result is 0.
         """
+
+
+class HoldManager(Protocol):
+    """Keeps a function or an adopted service awake, by its full name."""
+
+    def held_until(self, name: str) -> float:
+        """Return the Unix time at which the hold ends or has ended. 0 if there is none."""
+
+    def hold_awake(self, name: str, until: float) -> None:
+        """Replace the hold with one that ends at this Unix time. 0 only removes it."""
+
+    def request_sleep(self, name: str, until: float) -> None:
+        """Skip the idle time until this Unix time. 0 withdraws the request."""

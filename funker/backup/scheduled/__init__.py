@@ -7,7 +7,7 @@ settings     validates the options of `funker up`, and reads the secret with the
 state        decides when a backup is due, failed or overdue (pure)
 names        the names of archives (pure)
 retention    which archives are removed, and which are protected (pure)
-scheduler    the reconciler's loop: save the attempt, run a backup process, save the result
+scheduler    the steps of a backup: save the attempt, run a backup process, save the result
 task         the backup process's request and result (pure)
 operations   tests a destination, makes a backup there, and opens the newest one
 directory    a directory as a destination

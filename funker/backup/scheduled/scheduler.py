@@ -1,4 +1,4 @@
-"""The loop of scheduled backups: save the attempt, run a backup process, save the result.
+"""The steps of a scheduled backup: save the attempt, run a backup process, save the result.
 
 If a restart loses the result, the next backup process finds the complete archive, and makes no
 second one.
@@ -10,7 +10,7 @@ import logging
 import secrets
 import time
 from collections.abc import Callable
-from typing import NoReturn, Protocol
+from typing import Protocol
 
 from pydantic import ValidationError
 
@@ -23,9 +23,6 @@ from funker.protocol.conditions import Condition
 from funker.protocol.errors import FunkerError
 
 log = logging.getLogger(__name__)
-
-#: The longest sleep, so that the loop notices a changed clock, or a machine that was suspended.
-MAX_SLEEP_S = 60.0
 
 
 class BackupHost(Protocol):
@@ -42,7 +39,7 @@ class BackupHost(Protocol):
 
 
 class Scheduler:
-    """Makes backups when they are due. Only `conditions` may be called by other threads."""
+    """Makes backups when they are due. Only one thread at a time may call `step`."""
 
     def __init__(
         self,
@@ -66,19 +63,10 @@ class Scheduler:
             return [*states.conditions(state, self._schedule, self._clock())]
         return [states.failure(self._load_error)] if self._load_error else []
 
-    def run(self) -> NoReturn:
-        while True:
-            try:
-                delay_s = self.step()
-            except Exception:  # the backup stays due, and is reported once it is overdue
-                log.exception("can't schedule a backup")
-                delay_s = MAX_SLEEP_S
-            time.sleep(min(delay_s, MAX_SLEEP_S))
-
-    def step(self) -> float:
-        """Make a backup if one is due. Return the seconds until the next step."""
+    def step(self) -> None:
+        """Make a backup if one is due."""
         if (state := self._state or self._load()) is None:
-            return states.RETRY_DELAY_S
+            return
         now = self._clock()
         self._state = state = states.adjusted(state, self._destination, self._login_name, now)
         if now >= states.next_attempt_at(state, self._schedule):
@@ -88,7 +76,6 @@ class Scheduler:
                 self._save(state)
             except FunkerError as error:
                 log.warning("can't save the state of scheduled backups: %s", error.message)
-        return max(0.0, states.next_attempt_at(state, self._schedule) - self._clock())
 
     def _attempt(self, state: State) -> State:
         request = Request(
@@ -112,8 +99,10 @@ class Scheduler:
         try:
             content = self._host.backup_state()
         except FunkerError as error:
-            self._load_error = f"backups can't be scheduled: {error.message}"
-            log.warning(self._load_error)
+            message = f"backups can't be scheduled: {error.message}"
+            if message != self._load_error:
+                log.warning(message)
+            self._load_error = message
             return None
         if content:
             try:

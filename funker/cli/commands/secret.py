@@ -5,14 +5,19 @@ from __future__ import annotations
 import contextlib
 import os
 import sys
+from collections.abc import Iterable, Sequence
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from funker.cli import options, output
 from funker.cli.exit_codes import UsageError
 from funker.cli.session import backend_of
+
+if TYPE_CHECKING:
+    from funker.backends.models import SecretChange
+    from funker.spec.content import StoredContent
 
 app = typer.Typer(
     help="Manage secrets. `funker deploy --secret NAME` gives a function access to one.",
@@ -49,11 +54,6 @@ def create(
     A terminal doesn't show what you type.
     """
     from funker.backends.errors import NameTaken
-    from funker.cli.views.secret_users import (
-        describe_change,
-        old_value_warning,
-        project_secrets_called,
-    )
     from funker.spec.content import LINE_BREAK_WARNING, has_stray_line_break
     from funker.spec.parse.text_files import read_bytes, read_stdin
     from funker.util.redaction import distinct_parts
@@ -76,7 +76,7 @@ def create(
     # A failed restart quotes the output of replicas, and only Funker's own runtime masks it.
     output.hide(distinct_parts([value.decode(errors="replace")], name=name))
     backend = backend_of(ctx)
-    meant = project_secrets_called(name, backend.stored_contents("secret"))
+    meant = _project_secrets_called(name, backend.stored_contents("secret"))
     if replace and meant and name not in backend.secrets():
         raise NameTaken(
             f"nothing was replaced: a project's secret {name} is called {' or '.join(meant)}",
@@ -84,9 +84,9 @@ def create(
         )
     with output.progress():
         change = backend.set_secret(name, value, replace=replace, force=force, url_check=url_check)
-    output.note(describe_change(name, change))
+    output.note(_describe_change(name, change))
     if change.outdated:
-        output.warn(old_value_warning(name, change.outdated))
+        output.warn(_old_value_warning(name, change.outdated))
     if has_stray_line_break(value):
         output.warn(
             f"{LINE_BREAK_WARNING}. To store it without: "
@@ -157,3 +157,21 @@ def remove(
     for name in names:
         backend.remove_secret(name)
         output.data(f"{name}\n")
+
+
+def _describe_change(name: str, change: SecretChange) -> str:
+    users = f"It is used by {', '.join(change.users)}" if change.users else "No function uses it"
+    return f"{change.outcome} the secret {name}. {users}"
+
+
+def _old_value_warning(name: str, functions: Sequence[str]) -> str:
+    return (
+        f"the old value of {name} may still be in use by {', '.join(functions)}: old replicas run "
+        f"until new ones have started and their own calls have ended. See `funker ls`, or stop "
+        f"them: `funker scale {' '.join(f'{function}=0' for function in functions)}`"
+    )
+
+
+def _project_secrets_called(name: str, secrets: Iterable[StoredContent]) -> list[str]:
+    """Return the full names of the secrets that may be called `name` in a project's file."""
+    return sorted(secret.name for secret in secrets if f"_{secret.of}".endswith(f"_{name}"))

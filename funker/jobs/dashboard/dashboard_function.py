@@ -16,8 +16,7 @@ from funker.jobs.dashboard.call_requests import Calls, NoSuchCall, OneCall
 from funker.jobs.dashboard.context import DashboardContext, DashboardRequest, Viewer
 from funker.jobs.dashboard.job_requests import CountWaitingJobs, FailedJobs, TicketCalls
 from funker.jobs.dashboard.sign_in import Invite, InviteToApp
-from funker.jobs.dashboard.status_requests import Function, Functions, Me
-from funker.jobs.dashboard.tool_requests import Tools
+from funker.jobs.dashboard.status_requests import Function, Functions, Me, Tools
 from funker.protocol.messages import Call, Result
 from funker.service.builtin_request import read_request
 

@@ -1,4 +1,4 @@
-"""The `funker.page` requests that describe functions and the caller's key."""
+"""The `funker.page` requests that describe functions, MCP tools and the caller's key."""
 
 from __future__ import annotations
 
@@ -19,6 +19,9 @@ from funker.protocol.errors import (
 )
 from funker.protocol.key_permissions import FLEET, JOBS
 from funker.protocol.status import FunctionStatus
+from funker.spec.canary import LABEL as CANARY
+from funker.spec.labels import read_policies
+from funker.spec.signature import LABEL as PARAMETERS
 from funker.spec.signature import read as read_signature
 from funker.telemetry.function_conditions import is_stopped
 from funker.telemetry.latency_regression import OWN_KEY, QUEUE_KEY, CallTotals
@@ -282,3 +285,24 @@ def _common_settings(info: fleet_api.FunctionConfigInfo) -> dict[str, Any]:
         "max": scale.get("max", info["replicas"]),
         "pinned": bool(info["config"].get("pinned")),
     }
+
+
+class Tools(DashboardRequest):
+    """List the functions that are exposed as tools, each with its signature label."""
+
+    do = "tools"
+    new: bool = False
+
+    async def handle(self, context: DashboardContext, viewer: Viewer) -> object:
+        functions = await context.functions(bypass_cache=self.new)
+        return [
+            {
+                "name": function["name"],
+                "label": labels[PARAMETERS],
+                "is_idempotent": read_policies(labels).calls.idempotent,
+            }
+            for function in functions
+            if viewer.can_see(function["name"])
+            and read_signature(labels := function["labels"]).is_tool
+            and CANARY not in labels
+        ]

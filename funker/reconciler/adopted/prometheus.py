@@ -1,4 +1,4 @@
-"""Evaluates the queries of adopted services with Prometheus, in a background thread.
+"""Evaluates the queries of adopted services with Prometheus, as a controller of the pass.
 
 FUNKER_PROMETHEUS  the URL of Prometheus, or of a server with the same query API
 """
@@ -14,9 +14,11 @@ import time
 import urllib.error
 import urllib.parse
 import urllib.request
-from collections.abc import Collection, Mapping
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Iterator, Mapping
+from functools import partial
 from typing import Any, NamedTuple
+
+from funker.backends.controllers import Action, FleetSnapshot
 
 #: Seconds between two evaluations of a query.
 POLL_INTERVAL_S = 5.0
@@ -50,28 +52,25 @@ class Prometheus:
     def __init__(self, url: str) -> None:
         """`url` is empty if the operator hasn't set one."""
         self._url = url.rstrip("/")
-        self._queries: frozenset[str] = frozenset()
-        self._has_new_queries = threading.Event()
-        self._thread = threading.Thread(target=self._poll, name="funker-prometheus", daemon=True)
-        #: The latest reading of each query. Replaced as a whole, so any thread may read it.
-        self.readings: Mapping[str, Reading] = {}
+        self._connections = threading.Semaphore(MAX_CONCURRENT_QUERIES)
+        #: The latest reading of each query. Actions add to it, each in a thread of its own.
+        self._readings: dict[str, Reading] = {}
 
-    def watch(self, queries: Collection[str]) -> None:
-        """Evaluate these queries from now on, instead of the previous ones."""
-        if frozenset(queries) == self._queries:
-            return
-        self._queries = frozenset(queries)
-        self._has_new_queries.set()
-        if not self._thread.is_alive():
-            self._thread.start()
+    @property
+    def readings(self) -> Mapping[str, Reading]:
+        return self._readings.copy()
 
-    def _poll(self) -> None:
-        with ThreadPoolExecutor(MAX_CONCURRENT_QUERIES, "funker-query") as threads:
-            while True:
-                self._has_new_queries.clear()
-                queries = self._queries
-                self.readings = dict(zip(queries, threads.map(self.evaluate, queries), strict=True))
-                self._has_new_queries.wait(POLL_INTERVAL_S if queries else None)
+    def reconcile(self, snapshot: FleetSnapshot) -> Iterator[Action]:
+        metrics = (each.adopted.settings.metric for each in snapshot.adopted if each.adopted)
+        queries = {metric.query for metric in metrics if metric}
+        for unused in self.readings.keys() - queries:
+            del self._readings[unused]
+        for query in queries:
+            yield Action(f"evaluate {query}", partial(self._refresh, query), POLL_INTERVAL_S)
+
+    def _refresh(self, query: str) -> None:
+        with self._connections:
+            self._readings[query] = self.evaluate(query)
 
     def evaluate(self, query: str) -> Reading:
         at = time.monotonic()

@@ -15,7 +15,8 @@ from funker.notifications import delivery, messages, sender
 from funker.notifications.alerts import Change, ChangeKind
 from funker.notifications.delivery import DeliveryFailed
 from funker.notifications.messages import Message
-from funker.notifications.problems import MAX_TEXT_CHARS, Problem, ProblemKey
+from funker.notifications.problems import MAX_TEXT_CHARS
+from funker.protocol.conditions import Condition
 from tests.notification_servers import SECRET, Webhook, mailbox, webhook
 from tests.ports import free_port
 
@@ -101,7 +102,7 @@ def test_discord_gets_no_mentions_or_markup(
 def long_message(kind: ChangeKind = ChangeKind.BEGAN) -> Message:
     """Return a message with twelve changes of the greatest length."""
     problems = [
-        Problem(ProblemKey(f"f{n}", "start"), f"f{n}: ".ljust(MAX_TEXT_CHARS, "x"))
+        Condition("bad", "start", f"f{n}: ".ljust(MAX_TEXT_CHARS, "x"), subject=f"f{n}")
         for n in range(12)
     ]
     return messages.compose([Change(kind, problem, 0.0) for problem in problems], "production")

@@ -24,7 +24,7 @@ from funker.notifications.alerts import (
 )
 from funker.notifications.messages import TEST_BODY
 from funker.notifications.notifier import Notifier
-from funker.notifications.problems import Problem, ProblemKey
+from funker.protocol.conditions import Condition, ConditionKey
 from funker.protocol.errors import CallError
 from funker.reconciler.notifications import open_notifier
 from funker.spec import Triggers
@@ -120,7 +120,8 @@ def notifier_for(machine: Machine, server: Webhook) -> Notifier | None:
 
 def test_a_restore_drops_the_alerts_about_the_old_machine(machine: Machine, tmp_path: Path) -> None:
     def alert(*key: str) -> Alert:
-        return Alert(Problem(ProblemKey(*key), ""), Phase.FIRING, 0.0, None, {"a": Receipt(0.0)})
+        problem = Condition("bad", message="", **ConditionKey(*key)._asdict())
+        return Alert(problem, Phase.FIRING, 0.0, None, {"a": Receipt(0.0)})
 
     machine.up()
     saved = State([alert("", "disk"), alert("pay", "jobs")])

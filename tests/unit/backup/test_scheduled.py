@@ -21,7 +21,7 @@ from funker.backup.scheduled import names, operations, settings
 from funker.backup.scheduled.directory import Directory
 from funker.backup.scheduled.names import ArchiveName
 from funker.backup.scheduled.retention import Lease
-from funker.backup.scheduled.scheduler import MAX_SLEEP_S, Scheduler
+from funker.backup.scheduled.scheduler import Scheduler
 from funker.backup.scheduled.settings import BucketUrl, Login
 from funker.backup.scheduled.state import MAX_RETRY_DELAY_S, OVERDUE_AFTER_S, RETRY_DELAY_S
 from funker.backup.scheduled.task import Backup, Request, parse_output
@@ -35,6 +35,8 @@ HOUR = 3600
 DAY = 24 * HOUR
 #: 2026-01-01 at 12:00 UTC.
 NOON = 1_767_268_800
+#: Longer than the reconciler's, so that a simulated week is quick.
+PASS_INTERVAL_S = 30
 PUBLIC_KEY = str(pyrage.x25519.Identity.generate().to_public())
 
 
@@ -64,7 +66,8 @@ class Controller:
         end = self.now + seconds
         while self.now < end:
             try:
-                self.now += max(1.0, min(self.scheduler.step(), MAX_SLEEP_S))
+                self.scheduler.step()
+                self.now += PASS_INTERVAL_S
             except Killed:
                 self.now += 1
                 self.restart()

@@ -96,7 +96,7 @@ FUNCTION_CASES = {
     "database": Case({"replicas": [{"databases": ["shop.db"]}]}),
 }
 #: These need more than a router's status, and have tests of their own below or elsewhere.
-OTHER_KINDS = {"router", "engine", "last_backup", "unreachable", "incomplete"}
+OTHER_KINDS = {"router", "engine", "unauthorized", "last_backup", "unreachable", "incomplete"}
 
 
 def documented(subject: str) -> dict[str, set[str]]:

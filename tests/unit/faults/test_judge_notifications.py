@@ -6,7 +6,7 @@ import pytest
 
 from funker.notifications.alerts import Change, ChangeKind
 from funker.notifications.messages import compose
-from funker.notifications.problems import Problem, ProblemKey
+from funker.protocol.conditions import Condition
 from tests.faults import kinds
 from tests.faults.judge import notifications
 from tests.faults.ledger import Fault, Ledger, Listing, Notification
@@ -73,7 +73,7 @@ def test_a_missing_repeated_or_unfounded_notification_is_a_violation(
     ],
 )
 def test_the_judge_understands_the_messages_that_the_controller_composes(changes):
-    problem = Problem(ProblemKey("pay", "errors"), "pay: Every call fails: KeyError")
+    problem = Condition("bad", "errors", "pay: Every call fails: KeyError", subject="pay")
     messages = {
         at: compose([Change(kind, problem, 1000.0, ended_at)]).body
         for at, (kind, ended_at) in changes.items()

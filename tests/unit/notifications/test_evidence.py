@@ -100,9 +100,9 @@ CASES = [
 def test_a_message_quotes_the_evidence_of_its_own_problem(function, kind, status, evidence):
     (problem,) = observe(status).problems
     assert problem.key[:2] == (function, kind)
-    assert problem.text.startswith(f"{function}: " if function else "")
-    assert evidence in problem.text
-    assert "typo" not in problem.text
+    assert problem.message.startswith(f"{function}: " if function else "")
+    assert evidence in problem.message
+    assert "typo" not in problem.message
 
 
 def test_the_table_has_each_kind_of_condition_that_is_reported():
@@ -133,16 +133,16 @@ def test_a_callee_is_the_cause_only_if_the_error_comes_from_it(error, expected):
     latencies = {"pay": Latency(spent={"tax": 10})}
     conditions = function_conditions.diagnose_functions(functions, latencies)
     status = controller(functions=functions)._replace(conditions=conditions)
-    assert observe(status).problems[0].text == expected
+    assert observe(status).problems[0].message == expected
 
 
 def test_a_long_reason_doesn_t_truncate_the_remedy():
     hint = f"`docker node rm {'node-' * 30}`"
     (problem,) = observe(controller(failure("node", "x" * 200)._replace(hint=hint))).problems
-    assert problem.text.endswith(hint)
+    assert problem.message.endswith(hint)
     (problem,) = observe(controller(failure("store", "x" * 999))).problems
-    assert len(problem.text) == MAX_TEXT_CHARS
-    assert problem.text.endswith("…: repair it")
+    assert len(problem.message) == MAX_TEXT_CHARS
+    assert problem.message.endswith("…: repair it")
 
 
 def test_failed_jobs_that_weren_t_counted_aren_t_resolved():
@@ -158,5 +158,5 @@ def test_a_job_service_on_a_lost_node_gets_the_advice_of_ls_and_not_that_of_a_lo
     planner.jobs_problem = error = diagnosis.diagnose({"Spec": jobs}, [], [lost], now=0)
     reports = map(Condition.from_json, json.loads(planner.snapshot(0.0, 0.0))["conditions"])
     (problem,) = observe(controller(*reports, jobs_age_s=99)).problems
-    assert problem.text == f"{error.message}: {error.hint}"
-    assert "`funker up --new-jobs`" in problem.text
+    assert problem.message == f"{error.message}: {error.hint}"
+    assert "`funker up --new-jobs`" in problem.message

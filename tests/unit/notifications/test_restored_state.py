@@ -4,14 +4,15 @@ import pytest
 
 from funker.notifications import alerts, stored_state
 from funker.notifications.alerts import Alert, Channel, Phase, Receipt, State
-from funker.notifications.problems import Observation, Problem, ProblemKey
+from funker.notifications.problems import Observation
+from funker.protocol.conditions import Condition, ConditionKey
 
 RESTORED_AT = 10 * 86_400.0
 DELIVERED = {"chat": Receipt(100.0)}
 
 
 def messages_after_restore(key, receipts, *, persists):
-    problem = Problem(key, "text")
+    problem = Condition("bad", message="text", **key._asdict())
     saved = State([Alert(problem, Phase.FIRING, 0.0, receipts=receipts)], {"chat": Channel(100.0)})
     state = stored_state.decode(stored_state.restored(stored_state.encode(saved), RESTORED_AT))
     sent = []
@@ -30,14 +31,14 @@ def messages_after_restore(key, receipts, *, persists):
 @pytest.mark.parametrize(
     ("key", "receipts", "if_gone", "if_it_persists"),
     [
-        (ProblemKey("", "node", "n2"), {}, [], ["began"]),
-        (ProblemKey("", "node", "n2"), DELIVERED, [], ["began"]),
-        (ProblemKey("", "disk", "jobs"), DELIVERED, [], ["began"]),
-        (ProblemKey("", "backup"), DELIVERED, ["ended"], []),
-        (ProblemKey("pay", "start"), {}, [], ["began"]),
-        (ProblemKey("pay", "start"), DELIVERED, ["ended"], []),
-        (ProblemKey("pay", "jobs"), DELIVERED, ["ended"], []),
-        (ProblemKey("pay", "rollback"), DELIVERED, [], []),
+        (ConditionKey("", "node", "n2"), {}, [], ["began"]),
+        (ConditionKey("", "node", "n2"), DELIVERED, [], ["began"]),
+        (ConditionKey("", "disk", "jobs"), DELIVERED, [], ["began"]),
+        (ConditionKey("", "backup"), DELIVERED, ["ended"], []),
+        (ConditionKey("pay", "start"), {}, [], ["began"]),
+        (ConditionKey("pay", "start"), DELIVERED, ["ended"], []),
+        (ConditionKey("pay", "jobs"), DELIVERED, ["ended"], []),
+        (ConditionKey("pay", "rollback"), DELIVERED, [], []),
     ],
 )
 def test_only_problems_that_the_new_swarm_has_are_reported(key, receipts, if_gone, if_it_persists):

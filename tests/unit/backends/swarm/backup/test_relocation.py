@@ -8,7 +8,7 @@ from funker.backends.swarm.backup.relocation import Relocation
 from funker.backends.swarm.backup.swarm_state import SwarmState
 from funker.notifications import stored_state
 from funker.notifications.alerts import Alert, Phase, State
-from funker.notifications.problems import Problem, ProblemKey
+from funker.protocol.conditions import Condition
 
 IDS = {"Secret": {"token": "new-secret"}, "Config": {}, "Network": {"funker": "new-network"}}
 
@@ -103,7 +103,7 @@ def test_https_stays_on_as_many_nodes_as_the_new_swarm_has():
 
 
 def test_alerts_about_the_old_nodes_are_dropped():
-    alert = Alert(Problem(ProblemKey("", "node", "two"), "two is down"), Phase.FIRING, 0.0)
+    alert = Alert(Condition("bad", "node", "two is down", instance="two"), Phase.FIRING, 0.0)
     data = base64.b64encode(stored_state.encode(State([alert]))).decode()
     config = relocation("one", "two").config({"Labels": {"funker.alerts": "true"}, "Data": data})
     assert stored_state.decode(base64.b64decode(config["Data"])) == State([])
