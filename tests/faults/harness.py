@@ -193,8 +193,12 @@ class Harness(ABC):
     def kill_module(self, module: str) -> Process:
         return self.kill(lambda: self.process_of(module))
 
-    def process_of(self, module: str) -> Process:
-        return self._pick_process(lambda running: processes.running(running, module), 0.0)
+    def process_of(self, module: str, parent: int | None = None) -> Process:
+        def find(running: dict[int, Process]) -> list[Process]:
+            found = processes.running(running, module)
+            return [process for process in found if parent in (None, process.parent)]
+
+        return self._pick_process(find, 0.0)
 
     def kill_modules(self, *modules: str) -> int:
         """Kill all running processes of these modules. Return their number."""

@@ -63,12 +63,18 @@ class ProcessKiller(User):
         kind = self._kinds[self._steps % len(self._kinds)]
         self._steps += 1
         # On a busy machine, the search takes longer than the fault excuses errors.
-        victim = self.soak.deployment.harness.process_of(MODULES[kind])
+        victim = self._current_process(kind)
         with self.fault(kind):
             assert processes.kill(victim), f"{MODULES[kind]} has ended by itself"
         if kind == kinds.AGENT:
             with self.operation(runs=0):
                 self.run("up")
+
+    def _current_process(self, kind: str) -> processes.Process:
+        """The children of a killed agent or gateway take up to ten seconds to end by themselves."""
+        harness = self.soak.deployment.harness
+        agent = harness.process_of(MODULES[kinds.AGENT])
+        return agent if kind == kinds.AGENT else harness.process_of(MODULES[kind], parent=agent.pid)
 
 
 class NodeFaultInjector(User):
