@@ -20,14 +20,11 @@ from funker.protocol.conditions import (
     messages_of,
 )
 from funker.protocol.status import FunctionStatus
+from funker.telemetry.error_rates import MIN_ERRORS, MIN_SAMPLES, has_recovered, is_failing
 from funker.telemetry.latency_regression import (
-    MIN_ERRORS,
-    MIN_SAMPLES,
     QUEUE_KEY,
     UNKNOWN,
     Latency,
-    has_recovered,
-    is_failing,
 )
 from funker.telemetry.rollups import COLD_START_KEY
 

@@ -12,10 +12,9 @@ from collections.abc import Iterable, Mapping
 from math import sqrt
 from typing import NamedTuple, Self
 
+from funker.telemetry.error_rates import MIN_SAMPLES, fails_more
 from funker.telemetry.rollups import COLD_START_KEY, Rollup, bucket_midpoint_ms, quantile_ms
 
-#: Minimum number of calls for a comparison.
-MIN_SAMPLES = 20
 #: A function is slow if its p50 latency significantly exceeds the baseline times this factor.
 SLOWDOWN_FACTOR = 1.6
 #: The p50 latency must also exceed the baseline by at least this much.
@@ -23,16 +22,8 @@ MIN_SLOWDOWN_MS = 10
 #: Hysteresis: a slow function stays slow down to this fraction of the threshold's margin, so that
 #: an hour of low traffic doesn't count as a recovery.
 HYSTERESIS_FRACTION = 0.5
-#: Significance level: a run of successes less likely than this means that the failures have ended.
-SIGNIFICANCE_LEVEL = 0.001
 #: Standard deviations required to report a function as slow.
 SLOW_Z_SCORE = 2.0
-#: Standard deviations required to report a function as failing.
-FAILING_Z_SCORE = 3.5
-#: Minimum number of errors to report a function as failing.
-MIN_ERRORS = 3
-#: The error rate above which a function counts as failing.
-MAX_ERROR_RATE = 0.01
 #: The fraction of the total time from which a callee, the queue or cold starts are the bottleneck.
 BOTTLENECK_FRACTION = 0.6
 #: The key in `spent` for the function's own work. The other keys are mostly names of callees.
@@ -142,38 +133,6 @@ def compare_latency(
         now.calls,
         now.errors,
     )
-
-
-def is_failing(errors: int, calls: int, baseline_rate: float = 0.0) -> bool:
-    """Whether the error rate is significantly above both `baseline_rate` and `MAX_ERROR_RATE`."""
-    return errors >= MIN_ERRORS and _lowest_rate(errors, calls) > max(MAX_ERROR_RATE, baseline_rate)
-
-
-def has_higher_rate(calls: int, errors: int, other_calls: int, other_errors: int) -> bool:
-    """Whether an error rate is significantly above another, allowing for chance in both."""
-    if calls < MIN_SAMPLES or not other_calls:
-        return False
-    return is_failing(errors, calls, 1 - _lowest_rate(other_calls - other_errors, other_calls))
-
-
-def _lowest_rate(count: int, calls: int) -> float:
-    """Return the lower bound of the Wilson score interval."""
-    rate = count / calls
-    z2 = FAILING_Z_SCORE**2 / calls
-    spread = FAILING_Z_SCORE * sqrt(rate * (1 - rate) / calls + z2 / calls / 4)
-    return (rate + z2 / 2 - spread) / (1 + z2)
-
-
-def fails_more(calls: int, errors: int, calls_before: int, errors_before: int) -> bool:
-    """Whether a version's error rate is significantly more than twice that of its predecessor."""
-    if calls_before < MIN_SAMPLES:
-        return False
-    return is_failing(errors, calls, 2 * errors_before / calls_before)
-
-
-def has_recovered(errors: int, calls: int, good: int) -> bool:
-    """Whether a function has stopped failing, given that its last `good` calls all succeeded."""
-    return good >= MIN_SAMPLES and (1 - errors / calls) ** good < SIGNIFICANCE_LEVEL
 
 
 def _is_slower(now: CallTotals, before: CallTotals, margin_factor: float) -> bool | None:

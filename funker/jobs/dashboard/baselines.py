@@ -12,9 +12,9 @@ from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from funker.jobs.history.rollup_store import RollupStore
+from funker.telemetry.error_rates import MIN_SAMPLES
 from funker.telemetry.function_conditions import UNUSED_THRESHOLD_S
 from funker.telemetry.latency_regression import (
-    MIN_SAMPLES,
     UNKNOWN,
     CallTotals,
     Latency,

@@ -27,8 +27,8 @@ from funker.spec.access import Access
 from funker.spec.canary import CANARY_TIMEOUT_S, PROMOTION_CALLS, is_canary, weight_of
 from funker.spec.rollout import CallCount, RolloutRecord, canary_id, version_id
 from funker.spec.versions import version_from_labels, version_number_of
+from funker.telemetry.error_rates import fails_more, has_higher_rate, is_failing
 from funker.telemetry.function_conditions import one_line
-from funker.telemetry.latency_regression import fails_more, has_higher_rate, is_failing
 
 #: Seconds for which a handler that has loaded before may fail to load. Replicas retry after 5 s.
 RELOAD_GRACE_S = 15.0

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from funker.spec.rollout import CallCount
-from funker.telemetry.latency_regression import fails_more
+from funker.telemetry.error_rates import fails_more
 
 
 class Regression:

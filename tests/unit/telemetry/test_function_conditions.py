@@ -8,8 +8,9 @@ import pytest
 
 from funker.protocol.conditions import Condition, causes
 from funker.protocol.status import FunctionStatus
+from funker.telemetry.error_rates import is_failing
 from funker.telemetry.function_conditions import check_unused, diagnose_functions
-from funker.telemetry.latency_regression import CallTotals, Latency, compare_latency, is_failing
+from funker.telemetry.latency_regression import CallTotals, Latency, compare_latency
 from tests.conditions import failure, reported
 
 ERROR = "ConnectionError: warehouse 'berlin' is closed"
