@@ -78,8 +78,8 @@ class Postgres:
         self._run("createdb", "-h", str(self._directory), "-U", "funker", name)
         return f"postgresql://funker@/{name}?host={self._directory}"
 
-    def schema(self) -> str:
-        """Create an empty schema, and return the URL. This is quicker than `database`.
+    def schema(self, script: str = "") -> str:
+        """Create a schema, run this SQL in it, and return the URL. This is quicker than `database`.
 
         All schemas share the locks and messages of one database.
         """
@@ -88,8 +88,13 @@ class Postgres:
         name = f"test{next(self._numbers)}"
         url = f"postgresql://funker@/postgres?host={self._directory}"
         with psycopg.connect(url, autocommit=True) as connection:
-            connection.execute(f"CREATE SCHEMA {name}")
+            connection.execute(f"CREATE SCHEMA {name}; SET search_path = {name}; {script}")
         return f"{url}&options=-csearch_path%3D{name}"
+
+    def dump(self, url: str) -> str:
+        """Return the SQL that creates a database's tables and rows."""
+        command = [self._programs / "pg_dump", "--inserts", "--no-owner", url]
+        return subprocess.check_output(command, text=True, timeout=SHORT_TIMEOUT_S)
 
     def _run(self, program: str, *arguments: str) -> None:
         subprocess.run(

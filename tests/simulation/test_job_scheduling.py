@@ -13,13 +13,14 @@ from funker.jobs.queue.runner import _build_call
 from funker.jobs.queue.scheduling import predecessors, rounds
 from funker.jobs.queue.scheduling.capacities import MAX_COUNTED_JOBS, REPORT_INTERVAL_S
 from funker.jobs.queue.scheduling.selection import Selection
-from funker.jobs.queue.store import NewJob, State, Store
+from funker.jobs.queue.store import NewJob, State
 from funker.names.canaries import canary_of
 from funker.protocol.messages import Ack, Call, Error, Ping, Ready, Result
 from funker.protocol.retry_policy import CallPolicy
 from funker.router.core.functions.catalogue import Catalogue
 from funker.router.core.state.job_load import BACKLOG_TTL_S, JOB_TURN_AFTER_S
 from funker.telemetry.job_backlog import Backlog
+from tests.job_stores import new_store
 from tests.unit.router.core.harness import RouterHarness
 
 SERVICE, CLIENT = b"service", b"client"
@@ -145,7 +146,7 @@ class World:
 
 @pytest.fixture
 def world(tmp_path):
-    store = Store(str(tmp_path / "jobs.db"))
+    store = new_store(tmp_path / "jobs.db")
     with store.transaction():  # saves a commit for each event
         yield World(store)
     store.close()

@@ -17,6 +17,7 @@ from funker.router.core.stats.call_log import CallLog
 from funker.telemetry.latency_regression import Latency
 from funker.telemetry.rollups import MINUTE_S, Rollup, bucket_of
 from tests.effort import by_tier
+from tests.job_stores import new_store
 
 START = 1_700_000_040  # the start of a minute
 MINUTES = by_tier(6 * 60, release=24 * 60)
@@ -59,7 +60,7 @@ class Traffic:
 
 @pytest.fixture
 def store(tmp_path: Path) -> Iterator[Store]:
-    opened = Store(str(tmp_path / "jobs.db"))
+    opened = new_store(tmp_path / "jobs.db")
     yield opened
     opened.close()
 

@@ -16,6 +16,7 @@ from funker.jobs.queue.store import Job, NewJob, State, Store, Transition
 from funker.protocol.messages import JSON, PAUSE, Error, Result
 from funker.protocol.retry_policy import REPLICA_LOST_MAX_ATTEMPTS
 from tests.due_jobs import due_jobs
+from tests.job_stores import new_store
 
 NAMES = [f"step {number}" for number in range(8)]
 
@@ -51,7 +52,7 @@ def handler(store: Store, job: Job, now: float, run: str, ran: Counter) -> Itera
 
 @pytest.mark.parametrize("seed", range(5))
 def test_no_step_runs_twice_and_each_job_ends_or_names_its_step(seed: int, tmp_path: Path) -> None:
-    rng, store, ran, now = random.Random(seed), Store(str(tmp_path / "jobs.db")), Counter(), 0.0
+    rng, store, ran, now = random.Random(seed), new_store(tmp_path / "jobs.db"), Counter(), 0.0
     with store.transaction():
         ids, calls, abandoned = store.add([NewJob("order")] * 12, now), {}, []
         while calls or store.next_due() or due_jobs(store, now, limit=1):
@@ -85,7 +86,7 @@ def test_no_step_runs_twice_and_each_job_ends_or_names_its_step(seed: int, tmp_p
 @pytest.mark.parametrize("seed", range(10))
 def test_a_parent_resumes_exactly_when_a_wait_can_end(seed: int, tmp_path: Path) -> None:
     """Children end before, during and after the call that suspends their parent."""
-    rng, store = random.Random(seed), Store(str(tmp_path / "jobs.db"))
+    rng, store = random.Random(seed), new_store(tmp_path / "jobs.db")
     with store.transaction():
         for _ in range(20):
             _simulate_parent(store, rng)

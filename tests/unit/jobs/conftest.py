@@ -8,19 +8,27 @@ from pathlib import Path
 import pytest
 
 from funker.jobs.queue.store import Store
+from tests.job_stores import new_location, open_current
+from tests.postgres import Postgres
 
 
 @pytest.fixture(params=["sqlite", "postgresql"])
-def store_location(request: pytest.FixtureRequest, tmp_path: Path) -> str:
-    """A value of FUNKER_STORE."""
+def store_place(request: pytest.FixtureRequest, tmp_path: Path) -> Path | Postgres:
+    """A file that doesn't exist yet, or the server."""
     if request.param == "sqlite":
-        return str(tmp_path / "jobs.db")
-    url: str = request.getfixturevalue("postgres").schema()
-    return url
+        return tmp_path / "jobs.db"
+    server: Postgres = request.getfixturevalue("postgres")
+    return server
+
+
+@pytest.fixture
+def store_location(store_place: Path | Postgres) -> str:
+    """An empty store, as a value of FUNKER_STORE."""
+    return new_location(store_place)
 
 
 @pytest.fixture
 def store(store_location: str) -> Iterator[Store]:
-    opened = Store(store_location)
+    opened = open_current(store_location)
     yield opened
     opened.close()

@@ -28,6 +28,7 @@ from funker.protocol.key_permissions import CONTROL, FLEET, JOBS, Key, function_
 from funker.protocol.messages import Call
 from funker.router.core.functions.catalogue import Catalogue
 from funker.router.core.router import Router
+from tests.job_stores import new_store
 
 NAME = "send-mail"
 SIBLING = "web-mail"
@@ -133,12 +134,12 @@ def environments_of(names, project, is_preview):
 
 @pytest.fixture
 def service(tmp_path, monkeypatch, request):
-    location = str(tmp_path / "jobs.db")
+    place = tmp_path / "jobs.db"
     if getattr(request, "param", "") == "postgresql":
-        location = request.getfixturevalue("postgres").schema()
+        place = request.getfixturevalue("postgres")
     monkeypatch.setattr(dispatcher, "STATUS_CACHE_TTL_S", 0)
     monkeypatch.setattr(owner_check, "CACHE_TTL_S", 0)
-    with closing(Store(location)) as store:
+    with closing(new_store(place)) as store:
         yield JobService(store)
 
 

@@ -6,6 +6,7 @@ import json
 import subprocess
 import sys
 import time
+from collections.abc import Callable
 from contextlib import closing
 
 import pytest
@@ -15,6 +16,7 @@ from funker.jobs.queue import callbacks, retries
 from funker.jobs.queue.store import State, Store
 from funker.protocol.key_permissions import CONTROL, DEFAULT_CALL_GRANTS, Key
 from funker.router.core.functions.access import Access
+from tests.job_stores import copy_of, open_current
 from tests.releases import RELEASES, unpacked
 from tests.unit.jobs.api.test_canary_jobs import JobService
 from tests.unit.jobs.queue.test_store import begin_due
@@ -40,20 +42,36 @@ def release(tmp_path_factory):
     return unpacked(RELEASES["0.4.0"], tmp_path_factory.mktemp("release"))
 
 
-@pytest.fixture(params=["before the upgrade", "after a failed upgrade"])
-def old(request, release, store_location) -> dict[str, str]:
-    """The IDs of jobs that the release has stored."""
-    if request.param == "after a failed upgrade":
-        Store(store_location).close()
-    command = [sys.executable, "-c", ADD_JOBS, store_location]
-    done = subprocess.run(command, cwd=release, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stderr
-    return json.loads(done.stdout)
+@pytest.fixture(scope="module", params=["before the upgrade", "after a failed upgrade"])
+def upgrade(request, release) -> Callable[[str], dict[str, str]]:
+    """Lets the release add jobs to a new store, upgrades the store, and returns the jobs' IDs."""
+
+    def upgrade(location: str) -> dict[str, str]:
+        if request.param == "after a failed upgrade":
+            Store(location).close()
+        command = [sys.executable, "-c", ADD_JOBS, location]
+        done = subprocess.run(command, cwd=release, capture_output=True, text=True, check=False)
+        assert done.returncode == 0, done.stderr
+        Store(location).close()
+        return json.loads(done.stdout)
+
+    return upgrade
 
 
 @pytest.fixture
-def service(old, store_location):
-    with closing(Store(store_location)) as store:
+def upgraded(upgrade, store_place) -> tuple[str, dict[str, str]]:
+    return copy_of(upgrade, store_place)
+
+
+@pytest.fixture
+def old(upgraded) -> dict[str, str]:
+    """The IDs of jobs that the release has stored."""
+    return upgraded[1]
+
+
+@pytest.fixture
+def service(upgraded):
+    with closing(open_current(upgraded[0])) as store:
         service = JobService(store)
         service.access = Access([CONTROL_KEY, Key(SHARED, "shared", DEFAULT_CALL_GRANTS)], "token")
         yield service

@@ -3,12 +3,13 @@
 import contextlib
 
 from funker.jobs.dashboard.job_requests import count_failed_jobs
-from funker.jobs.queue.store import NewJob, State, Store, Transition
+from funker.jobs.queue.store import NewJob, State, Transition
+from tests.job_stores import new_store
 from tests.unit.jobs.queue.test_store import NOW, begin_due
 
 
 def test_the_latest_failed_job_of_each_function_comes_with_its_own_error(tmp_path):
-    with contextlib.closing(Store(str(tmp_path / "jobs.db"))) as store:
+    with contextlib.closing(new_store(tmp_path / "jobs.db")) as store:
 
         def fail(function, at, code, message):
             store.add([NewJob(function)], at)

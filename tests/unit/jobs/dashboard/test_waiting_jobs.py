@@ -13,9 +13,10 @@ from funker.jobs.dashboard.overview import Overview
 from funker.jobs.dashboard.waiting_jobs import WaitingJobCounter, count_waiting
 from funker.jobs.db.database import BadStore
 from funker.jobs.history.rollup_store import RollupStore
-from funker.jobs.queue.store import NewJob, State, Store, Transition
+from funker.jobs.queue.store import NewJob, State, Transition
 from funker.protocol.status import WaitingJobs
 from tests.due_jobs import due_jobs
+from tests.job_stores import new_store
 
 NOW = 1_000_000.0
 
@@ -51,7 +52,7 @@ def test_sqlite_reads_only_the_indexes_of_waiting_jobs(tmp_path):
         read.update(opened[row[2]] for row in program if row[1] == "Column" and row[2] in opened)
 
     read = set()
-    with closing(Store(str(tmp_path / "jobs.db"))) as store:
+    with closing(new_store(tmp_path / "jobs.db")) as store:
         sa.event.listen(store._read_engine, "before_cursor_execute", explain)
         count_waiting(store, NOW)
     assert read == {"jobs_turn", "jobs_held", "jobs_scheduled"}

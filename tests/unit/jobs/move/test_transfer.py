@@ -19,10 +19,11 @@ from funker.jobs.db.schema import jobs, metadata, notes, runners, steps
 from funker.jobs.move import command, transfer
 from funker.jobs.move import rows as rows_module
 from funker.jobs.move.merge import later_schedule_note
-from funker.jobs.queue.store import NewJob, Store
+from funker.jobs.queue.store import NewJob
 from funker.jobs.triggers.cron import add_runs
 from funker.progress_log import progress_handler
 from funker.spec import Triggers
+from tests.job_stores import new_location, open_current
 
 NOW = 1_800_000_000.0  # a full hour
 HOURLY = {"report": Triggers(schedule="0 * * * *", missed="all", overlap=True)}
@@ -42,10 +43,11 @@ def open_store(tmp_path, request):
     with contextlib.ExitStack() as stack:
 
         def open_one(kind):
-            location = str(tmp_path / f"{len([*tmp_path.glob('*.db')])}.db")
+            place = tmp_path / f"{len([*tmp_path.glob('*.db')])}.db"
             if kind == "postgresql":
-                location = request.getfixturevalue("postgres").schema()
-            store = stack.enter_context(contextlib.closing(Store(location)))
+                place = request.getfixturevalue("postgres")
+            location = new_location(place)
+            store = stack.enter_context(contextlib.closing(open_current(location)))
             store.location = location
             return store
 

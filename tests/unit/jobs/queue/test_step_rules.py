@@ -4,7 +4,6 @@
 
 from __future__ import annotations
 
-import shutil
 from pathlib import Path
 
 import pytest
@@ -18,17 +17,9 @@ from funker.spec import SpecError
 from tests.unit.jobs.queue.test_steps import LOST, NOW, complete_step, end_call, job, run_step  # noqa: F401
 
 
-@pytest.fixture(scope="module")
-def empty_database(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    path = tmp_path_factory.mktemp("empty") / "jobs.db"
-    Store(str(path)).close()
-    return path
-
-
 @pytest.fixture
-def store_location(empty_database: Path, tmp_path: Path) -> str:
-    """Return a copy, which is quicker than creating the tables."""
-    return str(shutil.copy(empty_database, tmp_path))
+def store_place(tmp_path: Path) -> Path:
+    return tmp_path / "jobs.db"
 
 
 def test_a_value_from_a_key_that_may_only_signal_completes_nothing_but_a_wait(

@@ -14,6 +14,7 @@ from funker.jobs.queue.scheduling.predecessors import postpone_successors, wake_
 from funker.jobs.queue.store import DueJob, Job, NewJob, State, Store, Transition
 from funker.protocol.errors import QueueFull
 from tests.due_jobs import due_jobs
+from tests.job_stores import new_store
 
 NOW = 1_000_000.0
 ROUTERS = {"0e" * 16: 7}
@@ -169,7 +170,7 @@ def test_only_waiting_jobs_are_cancelled_and_only_finished_jobs_are_restarted_or
 
 
 def test_a_full_disk_raises_a_typed_error_and_changes_nothing(tmp_path: Path) -> None:
-    store = Store(str(tmp_path / "jobs.db"))
+    store = new_store(tmp_path / "jobs.db")
     store.add([NewJob("add")], NOW)
 
     def allow(pages: int) -> None:
