@@ -1,7 +1,7 @@
 """A swarm with one service, its owner, and optionally Funker's reconciler, on a simulated clock.
 
-The engine's API is real HTTP, and the fleet and the planner are the reconciler's own. `Swarm`
-models how swarmkit stores specs, replaces tasks and rolls back.
+The engine's client, the fleet and the planner are the reconciler's own. `Swarm` models how
+swarmkit stores specs, replaces tasks and rolls back.
 """
 
 from __future__ import annotations

@@ -13,6 +13,7 @@ from funker.backends.swarm.services.adoption_records import load_ownerships
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.store import SwarmStore
 from funker.migrations.swarm.adopted import record_unknown_counts, restore_lowered_counts
+from tests.effort import by_tier, combinations
 from tests.simulation.owner_world import (
     CRASHES,
     CRASHES_LATER,
@@ -28,6 +29,7 @@ SLEEPS = {**LABELS, "funker.scale.min": "0"}
 NEEDED = 6
 #: Long enough for an update of all tasks, and for the delay of a scale-down.
 SETTLE_S = 100
+STATES = ("loaded", "asleep", "idle")
 
 COMMANDS = {
     "stack deploy": lambda swarm: swarm.write(spec_of("v3", 4, swarm.spec["Labels"])),
@@ -75,9 +77,9 @@ def check_like_plain(world):
     assert swarm.replicas == (0 if labels == SLEEPS else plain.replicas)
 
 
-@pytest.mark.parametrize("reconciler", ["running", "restarted"])
-@pytest.mark.parametrize("state", ["asleep", "idle", "loaded"])
-@pytest.mark.parametrize("command", COMMANDS)
+@pytest.mark.parametrize(
+    ("command", "state", "reconciler"), combinations(COMMANDS, STATES, ["running", "restarted"])
+)
 def test_each_command_of_the_owner_works_as_without_funker(create, command, state, reconciler):
     world = create(state)
     if reconciler == "restarted":
@@ -92,8 +94,7 @@ def test_each_command_of_the_owner_works_as_without_funker(create, command, stat
     assert world.swarm.replicas == (2 if is_invisible else world.plain.replicas)
 
 
-@pytest.mark.parametrize("state", ["asleep", "idle", "loaded"])
-@pytest.mark.parametrize("has_reconciler", [True, False])
+@pytest.mark.parametrize(("state", "has_reconciler"), combinations(STATES, [True, False]))
 def test_funker_rollback_is_docker_s_even_without_a_reconciler(create, state, has_reconciler):
     world = create(state)
     if not has_reconciler:
@@ -108,7 +109,7 @@ def test_funker_rollback_is_docker_s_even_without_a_reconciler(create, state, ha
     assert world.swarm.version == "v2"
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", range(by_tier(2, release=6)))
 def test_any_sequence_of_commands_and_loads_ends_as_without_funker(create, seed):
     choices = random.Random(seed)
     world = create("idle")
@@ -154,17 +155,19 @@ def test_a_version_that_fails_after_funker_has_restored_the_count_is_rolled_back
     assert world.swarm.version == "v2"
 
 
-@pytest.mark.parametrize("wait_s", [0, 10, 60])
-@pytest.mark.parametrize("by", ["docker", "funker"])
+#: The state of a service, and a command after which Docker rolls it back.
+FAILURES = [
+    ("asleep", COMMANDS["crashing service update"]),
+    ("loaded", lambda swarm: swarm.write(spec_of(CRASHES_LATER, 1))),
+    ("loaded", lambda swarm: swarm.write(spec_of(CRASHES_LATER, 3))),
+]
+
+
 @pytest.mark.parametrize(
-    ("state", "command"),
-    [
-        ("asleep", COMMANDS["crashing service update"]),
-        ("loaded", lambda swarm: swarm.write(spec_of(CRASHES_LATER, 1))),
-        ("loaded", lambda swarm: swarm.write(spec_of(CRASHES_LATER, 3))),
-    ],
+    ("failure", "by", "wait_s"), combinations(FAILURES, ["docker", "funker"], [0, 10, 60])
 )
-def test_no_rollback_returns_to_a_version_that_has_failed(create, state, command, by, wait_s):
+def test_no_rollback_returns_to_a_version_that_has_failed(create, failure, by, wait_s):
+    state, command = failure
     world = create(state).command(command)
     while world.run(STEP_S).swarm.version != "v2":
         pass

@@ -20,7 +20,7 @@ from funker.spec import FunctionSpec
 from funker.spec.access import Access
 from funker.spec.canary import as_canary
 from funker.spec.versions import DeployInfo
-from tests.effort import case_count
+from tests.effort import by_tier, case_count
 from tests.simulation.rollout_world import Crash, World
 
 #: Faults stop after this many seconds, well before a step's deadline.
@@ -81,7 +81,7 @@ def run(world, interfere=lambda: None):
     assert {record.phase for record in world.backend.rollouts()} == {"ended"}
 
 
-@pytest.mark.parametrize("seed", range(case_count(200)))
+@pytest.mark.parametrize("seed", range(by_tier(5, release=200)))
 def test_each_rollout_ends_with_its_outcome_and_stores_its_versions_once(seed, monkeypatch):
     world = World(random.Random(seed), monkeypatch)
     access = {name: start(world, name, scenario) for name, scenario in SCENARIOS.items()}

@@ -31,6 +31,7 @@ from funker.spec.access import Access
 from funker.spec.settings_table import SETTINGS
 from funker.spec.versions import is_same, without_version_labels
 from tests import command_tree
+from tests.effort import by_tier
 from tests.unit.backends.swarm.fake_swarm import FakeSwarm
 from tests.unit.cli.conftest import RunCli
 from tests.unit.cli.fake_backend import FakeBackend
@@ -42,9 +43,13 @@ NETWORK_NAMES = {identity: name for name, identity in SWARM.networks.items()}
 BUILD_FLAGS = {row.flag for row in SETTINGS.values() if row.group == "Source and build"}
 #: These apply to one deploy, like `--update`.
 FOR_ONE_DEPLOY = ("--pull", "--workflow --no-replay-check", "--workflow --no-url-check")
-every_setting = pytest.mark.parametrize(
-    "options", [case["options"] for case in CASES if case["options"] not in ("", *FOR_ONE_DEPLOY)]
-)
+OPTIONS = [case["options"] for case in CASES if case["options"] not in ("", *FOR_ONE_DEPLOY)]
+#: The number of tests that divide the settings among them, except in a release.
+SHARES = 6
+
+
+def share_of_settings(index: int) -> pytest.MarkDecorator:
+    return pytest.mark.parametrize("options", by_tier(OPTIONS[index::SHARES], release=OPTIONS))
 
 
 class Function:
@@ -111,7 +116,7 @@ def behaviour(spec: FunctionSpec) -> FunctionSpec:
     return spec.changed(labels=labels, replicas=1 if spec.scale else spec.replicas)
 
 
-@every_setting
+@pytest.mark.parametrize("options", OPTIONS)
 def test_a_deploy_keeps_each_setting_that_it_does_not_name(shop: Function, options: str) -> None:
     shop.deploy(options)
     first = (shop.spec, shop.build)
@@ -119,7 +124,7 @@ def test_a_deploy_keeps_each_setting_that_it_does_not_name(shop: Function, optio
     assert (shop.spec, shop.build) == first
 
 
-@every_setting
+@share_of_settings(0)
 def test_an_update_keeps_each_setting_that_it_does_not_name(shop: Function, options: str) -> None:
     shop.deploy(options)
     first = (behaviour(shop.spec), shop.build)
@@ -137,7 +142,7 @@ def removals_of(spec: FunctionSpec, *, except_for: str = "") -> str:
     return shlex.join(f"--unset={item.option}" for item in items if item.field != except_for)
 
 
-@every_setting
+@share_of_settings(1)
 def test_a_deploy_removes_each_setting_that_it_unsets(shop: Function, options: str) -> None:
     shop.deploy()
     plain = (behaviour(shop.spec), shop.build)
@@ -146,7 +151,7 @@ def test_a_deploy_removes_each_setting_that_it_unsets(shop: Function, options: s
     assert (behaviour(shop.spec), shop.build) == plain
 
 
-@every_setting
+@share_of_settings(2)
 def test_an_update_sets_and_removes_each_setting_that_needs_no_build(
     shop: Function, run_cli: RunCli, options: str
 ) -> None:
@@ -214,7 +219,7 @@ def test_a_value_after_the_replay_check_names_no_function(shop: Function, run_cl
     assert (code, "takes no value" in err) == (2, True)
 
 
-@every_setting
+@share_of_settings(3)
 def test_a_rollback_restores_each_setting(shop: Function, run_cli: RunCli, options: str) -> None:
     shop.deploy(options)
     first = shop.spec
@@ -251,7 +256,7 @@ def test_a_rollback_in_either_direction_ends_with_the_narrower_access(
     assert Access.of(shop.spec) == accesses[narrow]
 
 
-@every_setting
+@share_of_settings(4)
 def test_a_rollback_never_widens_access(shop: Function, run_cli: RunCli, options: str) -> None:
     shop.deploy(options)
     shop.deploy("--reset --allow-ip 198.51.100.1")
@@ -331,7 +336,7 @@ def swarm() -> Iterator[UpdatableSwarm]:
     updatable.close()
 
 
-@every_setting
+@share_of_settings(5)
 def test_a_rebuild_changes_only_the_image_of_the_service_and_of_its_stored_version(
     shop: Function, swarm: UpdatableSwarm, options: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

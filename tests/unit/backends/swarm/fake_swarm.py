@@ -7,6 +7,7 @@ the task state and error for each node.
 from __future__ import annotations
 
 import copy
+import io
 import itertools
 import json
 import re
@@ -16,6 +17,9 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from threading import Thread
 from typing import Any
 from urllib.parse import parse_qs, unquote, urlsplit
+
+import docker
+import requests
 
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.docker_context import Endpoint
@@ -68,7 +72,7 @@ class FakeSwarm:
         # `close` waits for the next poll, which is after 0.5 s by default.
         Thread(target=self._server.serve_forever, kwargs={"poll_interval": 0.02}).start()
         address = f"tcp://127.0.0.1:{self._server.server_port}"
-        self.engine = Engine(Endpoint(address))
+        self.engine = _DirectEngine(address, self.handle_request)
 
     def close(self) -> None:
         self.engine.close()
@@ -225,6 +229,52 @@ def _matches_filters(item: Mapping[str, Any], filters: Mapping[str, Any]) -> boo
     return item["Spec"]["Name"].startswith(tuple(names)) and bool(pairs & {*labels})
 
 
+def _respond(
+    handle_request: Callable[..., Any], method: str, target: str, body: bytes | str | None
+) -> tuple[HTTPStatus, bytes]:
+    url = urlsplit(target)
+    query = parse_qs(url.query)
+    filters = json.loads(query["filters"][0]) if "filters" in query else query
+    path = unquote(url.path).removeprefix(f"/v{API}")
+    result = handle_request(method, path, filters, json.loads(body or "null"))
+    status = HTTPStatus.OK
+    if result is None or isinstance(result, HTTPStatus):
+        status = result or HTTPStatus.NOT_FOUND
+        is_image = status == HTTPStatus.NOT_FOUND and path.startswith("/images/")
+        result = {"message": "No such image" if is_image else status.phrase}
+    elif isinstance(result, ValueError):
+        status, result = HTTPStatus.INTERNAL_SERVER_ERROR, {"message": str(result)}
+    return status, result if isinstance(result, bytes) else json.dumps(result).encode()
+
+
+class _DirectEngine(Engine):
+    """Passes docker-py's requests to the fake without a socket, which is several times as fast.
+
+    Streams still use the server, because docker-py reads them from the socket.
+    """
+
+    def __init__(self, address: str, handle_request: Callable[..., Any]) -> None:
+        super().__init__(Endpoint(address))
+        self._handle_request = handle_request
+
+    def _create_client(self) -> docker.DockerClient:
+        client = super()._create_client()
+        client.api.trust_env = False  # looking for a proxy takes longer than a request
+        send_to_server = client.api.send
+
+        def send(request: requests.PreparedRequest, **options) -> requests.Response:
+            if options.get("stream") or "/logs" in request.path_url:
+                return send_to_server(request, **options)
+            status, body = _respond(self._handle_request, request.method, request.url, request.body)
+            response = requests.Response()
+            response.status_code, response.reason = status.value, status.phrase
+            response.request, response.url, response.raw = request, request.url, io.BytesIO(body)
+            return response
+
+        client.api.send = send
+        return client
+
+
 def _handler_class(handle_request: Callable[..., Any]) -> type[BaseHTTPRequestHandler]:
     class Handler(BaseHTTPRequestHandler):
         protocol_version = "HTTP/1.1"
@@ -232,19 +282,7 @@ def _handler_class(handle_request: Callable[..., Any]) -> type[BaseHTTPRequestHa
 
         def do_GET(self) -> None:
             request_body = self.rfile.read(int(self.headers.get("content-length") or 0))
-            url = urlsplit(self.path)
-            query = parse_qs(url.query)
-            filters = json.loads(query["filters"][0]) if "filters" in query else query
-            path = unquote(url.path).removeprefix(f"/v{API}")
-            result = handle_request(self.command, path, filters, json.loads(request_body or "null"))
-            status = HTTPStatus.OK
-            if result is None or isinstance(result, HTTPStatus):
-                status = result or HTTPStatus.NOT_FOUND
-                is_image = status == HTTPStatus.NOT_FOUND and path.startswith("/images/")
-                result = {"message": "No such image" if is_image else status.phrase}
-            elif isinstance(result, ValueError):
-                status, result = HTTPStatus.INTERNAL_SERVER_ERROR, {"message": str(result)}
-            body = result if isinstance(result, bytes) else json.dumps(result).encode()
+            status, body = _respond(handle_request, self.command, self.path, request_body)
             self.send_response(status)
             self.send_header("content-length", str(len(body)))
             self.end_headers()
