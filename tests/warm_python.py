@@ -4,8 +4,9 @@ Imports take most of a program's startup time, and the tests start thousands of 
 already has the modules. Otherwise the process is like any child, with its own PID, environment,
 command line, files and exit status.
 
-Forks hide bugs in imports and in interpreter shutdown, so the smoke tests of plain `scripts/test`
-start each program as users do. The local backend always starts its replicas that way.
+Forks hide bugs in imports and in interpreter shutdown. So plain `scripts/test` starts the README's
+commands as users do, and the release job `lowest-versions` those of all smoke tests. The local
+backend always starts its replicas that way.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ from typing import Any, NoReturn
 
 __all__ = ["DEVNULL", "FUNKER", "IS_ENABLED", "Popen"]
 
-IS_ENABLED = os.environ.get("FUNKER_TESTS") != "quick"
+IS_ENABLED = not os.environ.get("FUNKER_TEST_NEW_INTERPRETERS")
 
 _ROOT = Path(__file__).resolve().parent.parent
 #: The installed command.

@@ -74,6 +74,8 @@ PARTITION = (
 )
 #: The promises, and the files whose tests depend on how the engine stores images.
 ON_THE_NEXT_ENGINE = ("-k", "promise or test_builder.py or test_disks.py or test_registry.py")
+#: Programs start as users start them, because the forks of `tests/warm_python.py` hide bad imports.
+LOWEST_VERSIONS = "FUNKER_VENV_VERSIONS=lowest FUNKER_TEST_NEW_INTERPRETERS=1"
 SOAK = f"scripts/day --release --evidence {OUTPUT_DIRECTORY}/soak"
 
 JOBS = {
@@ -85,7 +87,7 @@ JOBS = {
         Job("next-engine", SWARM.suites, (SWARM,), env=NEXT_ENGINE, filters=ON_THE_NEXT_ENGINE),
         Job("partitions", ("tests/faults/test_partitions.py",), (SWARM,), nodes=3),
         # With `CI`, a test fails without its tool, and isn't skipped. This tier starts no engine.
-        Job("lowest-versions", script="env CI=true FUNKER_VENV_VERSIONS=lowest scripts/test"),
+        Job("lowest-versions", script=f"env CI=true {LOWEST_VERSIONS} scripts/test"),
         Job("soak-local", script=f"{SOAK}-local --backend local"),
         Job("soak-swarm", script=f"{SOAK}-swarm --short --backend swarm --nodes 3"),
     )

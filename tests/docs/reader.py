@@ -86,7 +86,7 @@ class Reader:
         for directory in (self.directory, self._step_files, programs):
             directory.mkdir()
         warm, orders = {}, []
-        if IS_ENABLED:
+        if IS_ENABLED and os.environ.get("FUNKER_TESTS") != "quick":  # see `warm_python`
             typed = Path(__file__).with_name("typed_funker.py")
             funker = f'#!/bin/sh\nexec "{sys.executable}" -IS "{typed}" "$@"\n'
             (programs / "funker").write_text(funker)

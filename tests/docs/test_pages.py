@@ -27,7 +27,8 @@ from tests.ports import free_port
 from tests.waiting import WAIT_TIMEOUT_S
 
 SOURCE_DIRS = (ROOT / "funker", ROOT / "runtime" / "python")
-FIRST_PAGES = (ROOT / "README.md", TUTORIAL)
+README = ROOT / "README.md"
+FIRST_PAGES = (README, TUTORIAL)
 STREAMS = ROOT / "docs" / "guides" / "calling.md"
 TROUBLESHOOTING = ROOT / "docs" / "guides" / "troubleshooting.md"
 
@@ -66,7 +67,7 @@ def page_dir(machine: Machine) -> Iterator[Path]:
 
 @pytest.mark.parametrize(
     "page",
-    [pytest.param(page, marks=pytest.mark.smoke if page in FIRST_PAGES else ()) for page in PAGES],
+    [pytest.param(page, marks=pytest.mark.smoke if page == README else ()) for page in PAGES],
     ids=name_of,
 )
 def test_the_examples_of_a_manual_page_run_and_print_what_it_shows(

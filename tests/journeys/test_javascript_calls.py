@@ -83,7 +83,6 @@ def test_a_step_retries_a_failed_call_unless_the_caller_is_at_fault(ledger, stat
     )
 
 
-@pytest.mark.smoke
 def test_each_effect_happens_once_and_each_replay_gets_its_result(ledger):
     assert run(do="effects", ledger=str(ledger)) is True
     until(lambda: "publish after" in lines(ledger), "the last event")

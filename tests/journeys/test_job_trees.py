@@ -105,8 +105,7 @@ def test_a_retry_anywhere_in_a_tree_repeats_the_failures_that_nobody_has_handled
     assert (trip.end(), trip.bookings) == (end, bookings)
 
 
-@pytest.mark.smoke
-@pytest.mark.parametrize("is_parent_removed", [False, True])
+@pytest.mark.parametrize("is_parent_removed", [pytest.param(False, marks=pytest.mark.smoke), True])
 def test_a_child_that_was_undone_runs_again_only_if_a_person_insists(
     platform, tmp_path, is_parent_removed
 ):

@@ -27,7 +27,6 @@ def sandbox(platform: Platform) -> Iterator[Sandbox]:
         yield deployed
 
 
-@pytest.mark.smoke
 def test_a_session_keeps_uploads_and_new_files_but_no_variables(sandbox):
     handle, url = sandbox.new_session()
     assert send("PUT", f"{url}in.txt", b"hello").status == 201

@@ -121,7 +121,6 @@ def lines(ledger):
     return Counter(ledger.read_text().splitlines())
 
 
-@pytest.mark.smoke
 def test_each_effect_happens_once_and_each_replay_gets_its_result(platform, ledger):
     job = funker.submit("order", ledger=str(ledger), do="effects")
     assert job.result(RESULT_TIMEOUT_S) is True

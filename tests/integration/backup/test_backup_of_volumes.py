@@ -60,7 +60,6 @@ def notes(machine, *words):
     return machine.funker.ok("call", "notes", *words).json["notes"]
 
 
-@pytest.mark.smoke
 def test_a_database_that_is_being_written_is_restored_in_place_and_on_another_machine(
     shop, tmp_path
 ):

@@ -59,8 +59,9 @@ def start(start_gateway, gateway_key):
     return lambda **variables: start_gateway(FUNKER_KEY_FILE=gateway_key[0], **variables)
 
 
-@pytest.mark.smoke
-@pytest.mark.parametrize(("name", "port"), [("add", None), ("web", 1)])
+@pytest.mark.parametrize(
+    ("name", "port"), [pytest.param("add", None, marks=pytest.mark.smoke), ("web", 1)]
+)
 def test_narrower_and_wider_settings_apply_although_the_gateway_has_cached_others(
     start_function, start_web_app, report, start, name, port
 ):

@@ -112,8 +112,7 @@ def facts(data: bytes, name: str = "a.png", content_type: str = "image/png") -> 
     return [name, content_type, len(data), hashlib.sha256(data).hexdigest()]
 
 
-@pytest.mark.smoke
-@pytest.mark.parametrize("function", ["look", "typed"])
+@pytest.mark.parametrize("function", [pytest.param("look", marks=pytest.mark.smoke), "typed"])
 def test_a_file_is_the_argument_and_the_result_of_calls_and_jobs(function: str) -> None:
     photo = funker.File(LARGE, name="a.png")
     assert funker.call(function, photo=photo) == facts(LARGE)

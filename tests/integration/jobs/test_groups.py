@@ -70,7 +70,6 @@ def run_counts(runs: Path) -> list[int]:
     return [len((runs / str(n)).read_text()) for n in range(len([*runs.iterdir()]))]
 
 
-@pytest.mark.smoke
 def test_a_group_outlasts_the_job_service_and_retries_only_its_failure(site: Site, tmp_path: Path):
     id = part.submit_many(inputs(600, tmp_path)).id
     kill(site.controller()["jobs"])
@@ -86,6 +85,9 @@ def test_a_group_outlasts_the_job_service_and_retries_only_its_failure(site: Sit
     assert run_counts(tmp_path) == [1, 2, *[1] * 598]
 
 
+@pytest.mark.parametrize(
+    "site", [pytest.param("sqlite", marks=pytest.mark.smoke), "postgresql"], indirect=True
+)
 @pytest.mark.parametrize("way", ["call", "job"])
 def test_a_handler_and_a_workflow_use_a_group_alike(way: str, tmp_path: Path) -> None:
     whole = funker.function("whole")

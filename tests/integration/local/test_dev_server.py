@@ -45,7 +45,6 @@ def project(**functions):
     return f"name: shop\nfunctions:\n{entries}"
 
 
-@pytest.mark.smoke
 def test_a_web_app_keeps_its_url_and_stays_private(shop, dev):
     shop({"index.html": "one", "funker.yaml": f"{SERVER}port: {free_port()}\n"})
     server = dev(cwd=shop.root, log=shop.root / "dev.log")  # its own log causes no reload
