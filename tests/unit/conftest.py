@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import hashlib
 import sys
 
 import pytest
@@ -19,4 +20,12 @@ def _cached_command_tree():
     with pytest.MonkeyPatch.context() as patch:
         if main := sys.modules.get("funker.cli.main"):
             patch.setattr(main, "root_command", functools.cache(main.root_command))
+        yield
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _cached_scrypt():
+    """Hash each secret once. scrypt is slow by design, and many tests use the same secrets."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(hashlib, "scrypt", functools.cache(hashlib.scrypt))
         yield

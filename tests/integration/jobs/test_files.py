@@ -112,7 +112,7 @@ def facts(data: bytes, name: str = "a.png", content_type: str = "image/png") -> 
     return [name, content_type, len(data), hashlib.sha256(data).hexdigest()]
 
 
-@pytest.mark.parametrize("function", [pytest.param("look", marks=pytest.mark.smoke), "typed"])
+@pytest.mark.parametrize("function", ["look", "typed"])
 def test_a_file_is_the_argument_and_the_result_of_calls_and_jobs(function: str) -> None:
     photo = funker.File(LARGE, name="a.png")
     assert funker.call(function, photo=photo) == facts(LARGE)
@@ -138,6 +138,7 @@ def test_a_large_body_of_a_job_travels_as_bytes(site: Site) -> None:
     assert funker.submit("echo", data=texts).result(WAIT_TIMEOUT_S) == texts
 
 
+@pytest.mark.smoke
 def test_the_command_line_uploads_a_file_and_prints_one(site: Site, tmp_path: Path) -> None:
     (path := tmp_path / "a.png").write_bytes(SMALL)
     for function in ("look", "typed"):

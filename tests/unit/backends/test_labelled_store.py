@@ -23,6 +23,7 @@ from funker.spec.versions import (
     rollback_target,
     with_version_labels,
 )
+from tests.effort import combinations
 from tests.unit.cli.fake_backend import MemoryStore
 
 
@@ -55,7 +56,9 @@ def test_the_last_versions_are_kept(store: LabelledStore) -> None:
     assert (versions.history("add"), len(versions.history("add-more"))) == ([], 1)
 
 
-@pytest.mark.parametrize("aborts_in_a_row", [1, 12])
+@pytest.mark.parametrize(
+    ("store", "aborts_in_a_row"), combinations(["memory", "files"], [12, 1]), indirect=["store"]
+)
 def test_aborted_canaries_displace_no_version_that_has_run(store, aborts_in_a_row):
     versions, deployed = VersionStore(store), []
     for number in range(1, MAX_VERSIONS + 3):

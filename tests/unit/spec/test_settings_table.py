@@ -8,6 +8,7 @@ case, write its options into `tests/vectors/function_settings.json`, and run
 from __future__ import annotations
 
 import contextlib
+import functools
 import json
 import os
 import shlex
@@ -36,16 +37,20 @@ SWARM = SwarmContext(
 )
 
 
-def parsed(options: str) -> FunctionOptions:
-    """Parse options like `deploy`, `run` and `dev`."""
-    received: list[FunctionOptions] = []
-
-    def command(*, function_options: FunctionOptions) -> None:
-        received.append(function_options)
+@functools.cache  # building the parser takes far longer than using it
+def _parser() -> Any:
+    def command(ctx: typer.Context, *, function_options: FunctionOptions) -> None:
+        ctx.obj.append(function_options)
 
     app = typer.Typer()
     app.command()(expand_options(command))
-    app(shlex.split(options), standalone_mode=False)
+    return typer.main.get_command(app)
+
+
+def parsed(options: str) -> FunctionOptions:
+    """Parse options like `deploy`, `run` and `dev`."""
+    received: list[FunctionOptions] = []
+    _parser()(shlex.split(options), standalone_mode=False, obj=received)
     return received[0]
 
 

@@ -269,7 +269,7 @@ class _DirectEngine(Engine):
             response = requests.Response()
             response.status_code, response.reason = status.value, status.phrase
             response.request, response.url, response.raw = request, request.url, io.BytesIO(body)
-            return response
+            return requests.hooks.dispatch_hook("response", request.hooks, response)
 
         client.api.send = send
         return client
