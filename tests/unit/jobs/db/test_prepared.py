@@ -62,7 +62,7 @@ def prepared(connection: sa.Connection, statement, values) -> list[Any]:
 
 @pytest.fixture
 def database(store_location: str) -> Iterator[Database]:
-    with closing(Database(store_location)) as database:
+    with closing(Database(store_location, migrates=False)) as database:
         with database.transaction() as connection:
             samples.create(connection)
         yield database

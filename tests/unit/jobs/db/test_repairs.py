@@ -21,6 +21,7 @@ from funker.jobs.queue.step_rows import Step
 from funker.jobs.queue.store import Job, Store
 from funker.migrations import job_store
 from funker.protocol.messages import JSON
+from tests.effort import combinations
 from tests.releases import RELEASES, since, unpacked
 from tests.unit.jobs.queue.test_journal import start_children, succeed
 from tests.unit.jobs.queue.test_steps import NOW, complete_step, job  # noqa: F401
@@ -219,11 +220,16 @@ print(*store.add([module.NewJob("add")], 5.0), store.get(sys.argv[2]).function)
 """
 
 
-@pytest.fixture(scope="module", params=since("0.2.0-3"))
+@pytest.fixture(scope="module")
 def release(request, tmp_path_factory):
     return unpacked(RELEASES[request.param], tmp_path_factory.mktemp("release"))
 
 
+@pytest.mark.parametrize(
+    ("release", "store_place"),
+    combinations(since("0.2.0-3"), ["sqlite", "postgresql"]),
+    indirect=True,
+)
 def test_an_earlier_release_can_use_a_repaired_store(release, store, job, store_location):
     add_step(store, job, "charge", position=1, answer=b"12")
     set_patches(store, fraud=True)
