@@ -14,6 +14,7 @@ from funker.backends.interfaces.images import ImageBuilder
 from funker.backends.models import PreparedImage
 from funker.deploy import typed_schema
 from funker.images.errors import SourceError
+from funker.images.plan import TAG_DIGITS, digest
 from funker.images.source import git
 from funker.images.source.entrypoint import DEFAULT_HANDLER
 from funker.images.source.function_decorator import is_decorated
@@ -26,6 +27,7 @@ from funker.spec.labels import UNPUSHED_LABEL
 from funker.spec.parse.build_options import SOURCE_FIELDS, BuildOptions, parse_build_secret
 from funker.spec.parse.values import similar_name
 from funker.spec.settings_table import SETTINGS
+from funker.spec.versions import CODE_LABEL, SOURCE_PREFIX
 from funker.spec.web_defaults import with_server_defaults
 
 #: Lets one function of a source build the shared image, so that the others find it.
@@ -92,7 +94,11 @@ def build_spec(
         require_no_build_settings(config)
     else:
         config = config.changed(triggers=config.triggers.with_subscriptions(source.subscriptions()))
-        config = config.changed(labels=config.labels | build_variables.label(config))
+        config = config.changed(
+            labels=config.labels
+            | build_variables.label(config)
+            | {CODE_LABEL: _code(config, source)}
+        )
         source = replace(source, is_for_development=bool(temporary_owner(config.labels)))
     config = without_calls(config)
     signature = signature_of(source, config)
@@ -128,6 +134,16 @@ def build_spec(
         return spec
     registry = backend.registry if config.registry is None else config.registry
     return backend.with_writable_volumes(spec, registry="" if has_push_failed else registry)
+
+
+def _code(config: FunctionConfig, source: Source) -> str:
+    """Identify what the user gives to a build. An image's tag also covers its runtime and base."""
+    files = [[file.path, file.kind, file.executable, file.digest] for file in source.files]
+    dockerfile = source.dockerfile() if source.has_custom_dockerfile else ""
+    settings = [config.base, config.build_command, source.handler, source.command, source.packages]
+    return (
+        SOURCE_PREFIX + digest([files, dockerfile, settings, source.options.hashed()])[:TAG_DIGITS]
+    )
 
 
 def _for_all_handlers(source: Source) -> Source:

@@ -13,8 +13,9 @@ from __future__ import annotations
 import json
 import re
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
+from itertools import zip_longest
 from typing import Any
 
 from funker import __version__
@@ -34,6 +35,11 @@ MAX_MESSAGE_CHARS = 500
 NUMBER_LABEL = "io.funker.version"
 #: Service label with the running version's metadata as JSON, without the spec.
 DEPLOY_LABEL = "io.funker.deploy"
+#: Service label that identifies the code, whatever the runtime and base image around it. It is a
+#: digest of the source, or else the identity of the image from which this one was rebuilt.
+CODE_LABEL = "io.funker.code"
+#: Begins a digest of the source. Release 0.4.0 recorded none, and an existing image has none.
+SOURCE_PREFIX = "source:"
 #: The lists that a swarm's service has in an order of its own.
 _UNORDERED_FIELDS = ("secrets", "configs", "mounts", "networks", "constraints", "cap_add")
 #: Matches the tag of an image built by Funker, which is a content hash.
@@ -147,8 +153,14 @@ def image_identity(spec: FunctionSpec) -> str:
     return f"sha256:{spec.image_name}" if _CONTENT_TAG.search(spec.image_name) else spec.image
 
 
-def has_same_code(first: FunctionSpec | None, second: FunctionSpec) -> bool:
-    return first is not None and image_identity(first) == image_identity(second)
+def code_of(spec: FunctionSpec) -> str:
+    return spec.labels.get(CODE_LABEL) or image_identity(spec)
+
+
+def has_same_code(first: FunctionSpec | None, second: FunctionSpec | None) -> bool:
+    if first is None or second is None:
+        return False
+    return code_of(first) == code_of(second) or image_identity(first) == image_identity(second)
 
 
 def _comparable(spec: FunctionSpec) -> FunctionSpec:
@@ -361,18 +373,39 @@ def original_of(version: Version, versions: Sequence[Version]) -> Version:
     return next((other for other in versions if other.number == version.repeats), version)
 
 
-def find_rolled_back(
-    versions: Sequence[Version],
-    spec: FunctionSpec,
-    matches: Callable[[FunctionSpec | None, FunctionSpec], bool] = is_same,
-) -> Version | None:
-    """Return the version that matches `spec`, if it was rolled back since the last deploy."""
-    rolled_back: set[int] = set()
-    for version in versions:
-        if version.number in rolled_back and matches(version.spec, spec):
-            return version
+def find_rolled_back(versions: Sequence[Version], spec: FunctionSpec) -> Version | None:
+    """Return the version with this spec, if it was rolled back since the last deploy."""
+    return next(
+        (each for each in _rolled_back(versions, is_same) if is_same(each.spec, spec)), None
+    )
+
+
+def find_rolled_back_code(versions: Sequence[Version], spec: FunctionSpec) -> Version | None:
+    """Return a version that was rolled back since the code last changed, and may have this code.
+
+    A source can't be compared with a version whose source is unknown, so that counts, too.
+    """
+    candidates = [*_rolled_back(versions, has_same_code)]
+    same = [each for each in candidates if has_same_code(each.spec, spec)]
+    unknown = [each for each in candidates if _has_source(spec) and not _has_source(each.spec)]
+    return next(iter(same + unknown), None)
+
+
+def _has_source(spec: FunctionSpec | None) -> bool:
+    return spec is not None and code_of(spec).startswith(SOURCE_PREFIX)
+
+
+def _rolled_back(
+    versions: Sequence[Version], is_kept: Callable[[FunctionSpec | None, FunctionSpec | None], bool]
+) -> Iterator[Version]:
+    """Yield the versions that were rolled back since the last deploy that fails `is_kept`."""
+    numbers: set[int] = set()
+    for version, previous in zip_longest(versions, versions[1:]):
+        if version.number in numbers:
+            yield version
         if version.gives_up:
-            rolled_back.add(version.gives_up)
-        elif version.number not in rolled_back:  # a newer deploy
-            break
-    return None
+            numbers.add(version.gives_up)
+        elif version.number not in numbers and not (
+            previous and is_kept(version.spec, previous.spec)
+        ):
+            return

@@ -16,6 +16,7 @@ from funker.spec.function import FunctionSettings
 from funker.spec.labels import is_internal_label
 from funker.spec.settings_table import SETTINGS
 from funker.spec.signature import LABEL as SIGNATURE
+from funker.spec.versions import CODE_LABEL
 lazy from funker.project.kept_options import Previous
 lazy from funker.project.setting_items import Item, items_of, with_items
 
@@ -75,6 +76,7 @@ def with_operator_settings(
         is_deployer_label = label.startswith(DEPLOYER_LABEL_PREFIXES) or label in (
             OWN_NAMES,
             SIGNATURE,
+            CODE_LABEL,
             build_variables.LABEL,
         )
         if not is_deployer_label and current.labels.get(label) != text:

@@ -29,7 +29,7 @@ from funker.spec import FunctionSpec
 from funker.spec.access import FIELDS as ACCESS_FIELDS
 from funker.spec.access import Access
 from funker.spec.settings_table import SETTINGS
-from funker.spec.versions import is_same, without_version_labels
+from funker.spec.versions import CODE_LABEL, code_of, is_same, without_version_labels
 from tests import command_tree
 from tests.effort import by_tier
 from tests.unit.backends.swarm.fake_swarm import FakeSwarm
@@ -351,7 +351,10 @@ def test_a_rebuild_changes_only_the_image_of_the_service_and_of_its_stored_versi
     before = shop.spec.changed(timeout=f"{shop.spec.timeout:g}")  # a service stores six digits
     swarm.add(service_spec(before, SWARM))
     (service,) = swarm.services.values()
-    expected = service_spec(before.changed(image=image.id, image_name=image.tag), SWARM)
+    labels = before.labels | {CODE_LABEL: code_of(before)}  # its code stays the same
+    expected = service_spec(
+        before.changed(image=image.id, image_name=image.tag, labels=labels), SWARM
+    )
 
     runtime_upgrade.upgrade_runtime(swarm.engine, "shop", registry=None)
 

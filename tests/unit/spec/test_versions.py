@@ -8,11 +8,14 @@ import pytest
 
 from funker.spec import FunctionSpec, canary
 from funker.spec.versions import (
+    CODE_LABEL,
     MAX_VERSIONS,
     DeployInfo,
     NoVersion,
     Version,
+    code_of,
     find_rolled_back,
+    find_rolled_back_code,
     is_same,
     next_version,
     rollback_target,
@@ -27,7 +30,7 @@ def spec(number: int, **fields) -> FunctionSpec:
     return FunctionSpec(**{"name": "add", **image, **fields})
 
 
-def history(*steps: int | str) -> list[Version]:
+def history(*steps: int | str | FunctionSpec) -> list[Version]:
     """Deploys of these specs; "back" goes back as a command without a number does."""
     versions: list[Version] = []
     for step in steps:
@@ -38,7 +41,8 @@ def history(*steps: int | str) -> list[Version]:
                 0, next_version(versions, target.spec, DeployInfo(), back_to=target.number)
             )
         else:
-            versions.insert(0, next_version(versions, spec(int(step)), DeployInfo()))
+            deployed = spec(step) if isinstance(step, int) else step
+            versions.insert(0, next_version(versions, deployed, DeployInfo()))
     return versions
 
 
@@ -111,6 +115,34 @@ def test_a_rolled_back_version_is_recognized_until_it_is_deployed_again() -> Non
         assert find_rolled_back(versions, spec(bad, timeout=1)) is None
     assert find_rolled_back(versions, spec(1)) is None
     assert find_rolled_back(history(1, 2, "back", 2), spec(2)) is None
+
+
+def built(number: int, source: str, **fields) -> FunctionSpec:
+    return spec(number, labels={CODE_LABEL: f"source:{source}"}, **fields)
+
+
+GOOD, BAD = built(1, "good"), built(2, "bad")
+REBUILT_WITHOUT_SOURCE = spec(3, labels={CODE_LABEL: code_of(spec(1))})
+
+
+@pytest.mark.parametrize(
+    ("steps", "deployed", "is_found"),
+    [
+        pytest.param((GOOD, BAD, "back"), built(9, "bad"), True, id="another runtime or base"),
+        pytest.param((GOOD, BAD, "back"), built(9, "fixed"), False, id="a fix"),
+        pytest.param((GOOD, BAD, "back"), spec(2), True, id="its image"),
+        pytest.param((GOOD, BAD, "back"), spec(9), False, id="another image"),
+        pytest.param((GOOD, BAD, "back", built(3, "good")), BAD, True, id="after a rebuild"),
+        pytest.param((GOOD, BAD, "back", built(1, "good", timeout=1)), BAD, True, id="an update"),
+        pytest.param((GOOD, BAD, "back", built(3, "fixed")), BAD, False, id="after a fix"),
+        pytest.param((1, 2, "back"), built(9, "any"), True, id="unknown source"),
+        pytest.param((1, 2, "back", REBUILT_WITHOUT_SOURCE), GOOD, True, id="unknown, rebuilt"),
+        pytest.param((1, 2, "back", 3), built(9, "any"), False, id="unknown, but replaced"),
+    ],
+)
+def test_rolled_back_code_is_recognized_until_other_code_is_deployed(steps, deployed, is_found):
+    found = find_rolled_back_code(history(*steps), deployed)
+    assert (found and found.number) == (2 if is_found else None)
 
 
 def test_versions_are_the_same_if_the_users_settings_are() -> None:
