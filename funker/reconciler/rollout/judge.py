@@ -22,6 +22,7 @@ from dataclasses import dataclass, field, replace
 
 from funker.backends.models import DeployedFunction
 from funker.deploy.rollout_steps import rolled_back
+from funker.protocol.conditions import message_of
 from funker.protocol.status import FunctionStatus
 from funker.spec.access import Access
 from funker.spec.canary import CANARY_TIMEOUT_S, PROMOTION_CALLS, is_canary, weight_of
@@ -250,9 +251,11 @@ def _judge_stack(
     if status.crash_loop and not function.updating and now < watch_ends_at:
         reason = f"its new version is in a crash loop: {status.crash_loop}"
         return record.decide("rolling_back", reason, now)
-    if record.phase == "updating" and status.failing:
-        if now >= record.started + FIRST_LOAD_GRACE_S or _CODE_ERROR.match(status.failing):
-            reason = f"its new version can't be loaded: {one_line(status.failing)}"
+    # The router never hears of a replica that exits before it is ready.
+    failure = status.failing or message_of(function.conditions, "exiting")
+    if record.phase == "updating" and failure:
+        if now >= record.started + FIRST_LOAD_GRACE_S or _CODE_ERROR.match(failure):
+            reason = f"its new version can't be loaded: {one_line(failure)}"
             return record.decide("rolling_back", reason, now)
     elif record.phase == "updating" and record.last_good == record.id:
         record = replace(record, phase="watching", deadline=watch_ends_at)

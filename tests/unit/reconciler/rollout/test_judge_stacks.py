@@ -10,6 +10,7 @@ import pytest
 from funker.backends.errors import EngineUnavailable
 from funker.backends.models import DeployedFunction
 from funker.deploy.rollout_steps import restore_stack
+from funker.protocol.conditions import causes
 from funker.protocol.status import CrashLoop, FunctionStatus
 from funker.reconciler.rollout.judge import FIRST_LOAD_GRACE_S, STABLE_AFTER_S, Observation, judge
 from funker.spec.access import Access
@@ -23,10 +24,16 @@ def failing(error):
     return FunctionStatus(failing=error)
 
 
-def judged(record, version, now, status, *, updating=False, **settings):
+def judged(record, version, now, status, *, updating=False, conditions=(), **settings):
     spec = FunctionSettings(name="shop_add", **settings)
     function = DeployedFunction(
-        spec=spec, stack="shop", version=version, wanted=1, running=1, updating=updating
+        spec=spec,
+        stack="shop",
+        version=version,
+        wanted=1,
+        running=1,
+        updating=updating,
+        conditions=conditions,
     )
     seen = Observation(name="shop_add", function=function, status=status)
     return judge(record, seen, now, of_canary=False)
@@ -65,6 +72,18 @@ def test_a_version_that_waits_for_a_dependency_gets_time():
         assert rollback_target(record) == ""
     record = judged(record, "two", 20 + FIRST_LOAD_GRACE_S, failing("ConnectionError: db"))
     assert rollback_target(record) == "one"
+
+
+@pytest.mark.parametrize("updating", [False, True])
+@pytest.mark.parametrize(("cause", "target"), [("exiting", "one"), ("missing", "")])
+def test_a_version_whose_replicas_exit_before_they_are_ready_is_rolled_back(
+    cause, target, updating
+):
+    record = with_stable_version("one")
+    seen = {"status": FunctionStatus(), "updating": updating, "conditions": causes(cause, "why")}
+    record = judged(record, "two", 20, **seen)
+    assert rollback_target(record) == ""
+    assert rollback_target(judged(record, "two", 20 + FIRST_LOAD_GRACE_S, **seen)) == target
 
 
 def test_a_version_that_has_loaded_and_fails_later_is_not_rolled_back():
