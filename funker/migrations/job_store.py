@@ -83,9 +83,11 @@ def _add_indexes(connection: sa.Connection, metadata: sa.MetaData) -> None:
             each["name"]: each["column_names"] for each in inspector.get_indexes(table.name)
         }
         for index in table.indexes:
-            if index.name in existing and len(existing[index.name]) < len(index.expressions):
+            if index.name not in existing:
+                index.create(connection, checkfirst=True)
+            elif len(existing[index.name]) < len(index.expressions):
                 index.drop(connection)
-            index.create(connection, checkfirst=True)
+                index.create(connection)
 
 
 class _Repair(NamedTuple):
