@@ -17,7 +17,7 @@ from funker.images.builder import build
 from funker.images.languages.language_versions import DEFAULT_BASE, DEFAULT_NODE
 from funker.images.runtime import current_version, runtime_files
 from funker.images.source import reader
-from funker.spec.versions import DEPLOY_LABEL, NUMBER_LABEL
+from funker.spec.versions import CODE_LABEL, DEPLOY_LABEL, NUMBER_LABEL
 from tests.image_names import local_image
 
 pytestmark = pytest.mark.usefixtures("control_plane")
@@ -125,7 +125,7 @@ def test_a_function_without_replicas_is_outdated_until_it_is_rebuilt(
 
 
 def _without_image(spec: dict[str, Any]) -> dict[str, Any]:
-    version_labels = ("funker.image", NUMBER_LABEL, DEPLOY_LABEL)
+    version_labels = ("funker.image", CODE_LABEL, NUMBER_LABEL, DEPLOY_LABEL)
     labels = {key: value for key, value in spec["Labels"].items() if key not in version_labels}
     template = spec["TaskTemplate"]
     container = {key: value for key, value in template["ContainerSpec"].items() if key != "Image"}
