@@ -259,7 +259,22 @@ def test_a_function_of_a_stack_file_is_found_called_scaled_and_shown(
     docker_command("stack", "rm", stack)
 
 
+@pytest.mark.parametrize(
+    ("source", "variables", "reason"),
+    [
+        pytest.param("import nothing_such", "{}", "ModuleNotFoundError", id="handler"),
+        pytest.param(
+            "def handle(): ...",
+            "{FUNKER_SLOTS: 4, FUNKER_ISOLATION: process}",
+            "FUNKER_SLOTS",
+            id="setting",
+        ),
+    ],
+)
 def test_a_stack_s_version_that_cannot_load_is_rolled_back(
+    source: str,
+    variables: str,
+    reason: str,
     funker,
     examples: Path,
     engine: DockerClient,
@@ -267,24 +282,25 @@ def test_a_stack_s_version_that_cannot_load_is_rolled_back(
     docker_command: Callable[..., None],
     tmp_path: Path,
 ) -> None:
-    (tmp_path / "handler.py").write_text("import nothing_such\n")
+    (tmp_path / "handler.py").write_text(source)
     good, bad, stack = local_image(names("add")), local_image(names("bad")), names("shop")
-    for source, image in ((examples / "add", good), (tmp_path, bad)):
-        funker.ok("build", source, "--name", names("add"), "-t", image)
+    for directory, image in ((examples / "add", good), (tmp_path, bad)):
+        funker.ok("build", directory, "--name", names("add"), "-t", image)
     call = ("call", f"{stack}_add", "x=2", "y=3")
     docker_command("stack", "deploy", "-c", "-", stack, stdin=STACK.format(image=good))
     served_since = None
     while served_since is None or time.monotonic() < served_since + 2 * STABLE_AFTER_S:
         assert funker.ok(*call).stdout == "5\n"
         served_since = served_since or time.monotonic()
-    docker_command("stack", "deploy", "-c", "-", stack, stdin=STACK.format(image=bad))
+    changed = STACK.format(image=f"{bad}\n    environment: {variables}")
+    docker_command("stack", "deploy", "-c", "-", stack, stdin=changed)
     deadline = time.monotonic() + WAIT_TIMEOUT_S
     while good not in str(engine.services.get(f"{stack}_add").attrs["Spec"]["TaskTemplate"]):
         assert time.monotonic() < deadline
         time.sleep(0.1)
     while funker("call", *call[1:]).stdout != "5\n":
         assert time.monotonic() < deadline
-    rollback = "Rolled back: its new version can't be loaded: ModuleNotFoundError"
+    rollback = f"Rolled back: its new version can't be loaded: {reason}"
     assert rollback in funker.ok("ls").stderr
     docker_command("stack", "rm", stack)
 

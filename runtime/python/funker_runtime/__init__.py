@@ -53,10 +53,10 @@ from funker_runtime.settings import (
     SettingError,
     Settings,
     command,
-    endpoint,
     function_token,
     identity,
     read_settings,
+    settings_for_failure,
 )
 from funker_runtime.storage.database_watch import DatabaseWatch
 
@@ -205,7 +205,7 @@ def _serve(loader: worker.Loader, default_name: str) -> NoReturn:
             os.environ.setdefault("FUNKER_TOKEN", token)
     except SettingError as error:
         # Report this to callers like a load failure, so that the replica doesn't crash-loop.
-        settings = Settings(listen=endpoint(os.environ))
+        settings = settings_for_failure(os.environ)
         loader = functools.partial(_raise_setting_error, error)
     try:
         os.environ.update(secret_variables.read(os.environ))

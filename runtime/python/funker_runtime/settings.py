@@ -217,6 +217,14 @@ def read_settings(environ: Mapping[str, str]) -> Settings:
     return settings._replace(drain_timeout=drain_s)
 
 
+def settings_for_failure(environ: Mapping[str, str]) -> Settings:
+    """Return those settings with which a replica can report that another one is invalid."""
+    settings = Settings(listen=endpoint(environ))
+    with contextlib.suppress(SettingError):  # the invalid one may be the router's or the key's
+        settings = settings._replace(router=_router(environ), direct=not _key_path(environ))
+    return settings
+
+
 def own_image() -> str:
     """Return the image of this replica, or "" if it is unknown."""
     return os.environ.get("FUNKER_FUNCTION_IMAGE", "")
