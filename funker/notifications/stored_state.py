@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import json
 from dataclasses import replace
-from typing import Any
+from typing import Any, cast
 
 from funker.notifications.alerts import Alert, Channel, Phase, Receipt, State, on_restored
-from funker.protocol.conditions import Condition
+from funker.protocol.conditions import Condition, ConditionKey, Kind
 
 #: Increment it for changes that older releases would misread.
 FORMAT = 1
@@ -73,16 +73,16 @@ def _without_details(state: State) -> State:
 
 
 def _decode_alert(fields: Any) -> Alert:
-    subject, kind, instance = fields["key"]
+    subject, kind, instance = ConditionKey(*map(str, fields["key"]))
     problem = Condition(
         "bad",
-        kind,
+        cast(Kind, kind),
         str(fields["text"]),
-        subject=str(subject),
+        subject=subject,
         cause=str(fields["cause"]),
         since=int(fields["version"]),
         at=float(fields["last_failure_at"]),
-        instance=str(instance),
+        instance=instance,
     )
     receipts = {
         id: Receipt(float(at), float(last_failure_at), bool(is_resolved))
