@@ -58,7 +58,8 @@ def measure(report: Report, *, only: str, functions: int) -> None:
         commands(report)
     if report.publish:
         header = ["| Figure | Funker | Baseline | Ratio |", "|---|---|---|---|"]
-        rows = [*header, *map(_row, report.figures)]
+        beside_baseline = [figure for figure in report.figures if BASELINE in figure.floor_is]
+        rows = [*header, *map(_row, beside_baseline)]
         publishing.replace_section(report, "\n".join([*rows, "", machine]))
 
 
