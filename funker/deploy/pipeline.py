@@ -138,12 +138,10 @@ def build_spec(
 
 def _code(config: FunctionConfig, source: Source) -> str:
     """Identify what the user gives to a build. An image's tag also covers its runtime and base."""
-    files = [[file.path, file.kind, file.executable, file.digest] for file in source.files]
     dockerfile = source.dockerfile() if source.has_custom_dockerfile else ""
     settings = [config.base, config.build_command, source.handler, source.command, source.packages]
-    return (
-        SOURCE_PREFIX + digest([files, dockerfile, settings, source.options.hashed()])[:TAG_DIGITS]
-    )
+    inputs = [source.hashed_files(), dockerfile, settings, source.options.hashed()]
+    return SOURCE_PREFIX + digest(inputs)[:TAG_DIGITS]
 
 
 def _for_all_handlers(source: Source) -> Source:

@@ -90,7 +90,7 @@ def plan_function(source: Source, runtime: Plan, bases: Sequence[str] = ()) -> P
         )
     else:
         dockerfile = _dockerfile(source, runtime.tag)
-    files = sorted([file.path, file.kind, file.executable, file.digest] for file in source.files)
+    files = sorted(source.hashed_files())
     inputs = [dockerfile, runtime.labels[LABEL_RUNTIME], source.handler, files]
     if source.has_custom_dockerfile:
         inputs += [source.dockerfile(), *source.options.hashed(), [*bases]]

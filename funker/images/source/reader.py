@@ -129,6 +129,10 @@ class Source:
             variables["WEB_CONCURRENCY"] = "1"  # an app scales by replicas
         return variables
 
+    def hashed_files(self) -> list[list[object]]:
+        """Return what a hash of the source covers of each file, sorted by path."""
+        return [[file.path, file.kind, file.executable, file.digest] for file in self.files]
+
     def dockerfile(self) -> str:
         """Return the text of the custom Dockerfile. Raises `SourceError`."""
         assert self.dockerfile_path is not None

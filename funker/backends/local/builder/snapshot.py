@@ -146,7 +146,7 @@ def create_snapshot(state: StateDirectory, source: Source, *, environ: Mapping[s
     Raises a `BackendError` such as `RequirementsFailed`.
     """
     installed = _install(source, environ)
-    files = [[file.path, file.kind, file.executable, file.digest] for file in source.files]
+    files = source.hashed_files()
     build = {"build": source.build_command.script()} if source.build_command else {}
     text = json.dumps({"files": files, **build, **installed.manifest}, sort_keys=True)
     name = hashlib.sha256(text.encode()).hexdigest()
