@@ -45,7 +45,7 @@ BUILD_FLAGS = {row.flag for row in SETTINGS.values() if row.group == "Source and
 FOR_ONE_DEPLOY = ("--pull", "--workflow --no-replay-check", "--workflow --no-url-check")
 OPTIONS = [case["options"] for case in CASES if case["options"] not in ("", *FOR_ONE_DEPLOY)]
 #: The number of tests that divide the settings among them, except in a release.
-SHARES = 6
+SHARES = 5
 
 
 def share_of_settings(index: int) -> pytest.MarkDecorator:
@@ -256,7 +256,7 @@ def test_a_rollback_in_either_direction_ends_with_the_narrower_access(
     assert Access.of(shop.spec) == accesses[narrow]
 
 
-@share_of_settings(4)
+@pytest.mark.parametrize("options", OPTIONS)
 def test_a_rollback_never_widens_access(shop: Function, run_cli: RunCli, options: str) -> None:
     shop.deploy(options)
     shop.deploy("--reset --allow-ip 198.51.100.1")
@@ -336,7 +336,7 @@ def swarm() -> Iterator[UpdatableSwarm]:
     updatable.close()
 
 
-@share_of_settings(5)
+@share_of_settings(4)
 def test_a_rebuild_changes_only_the_image_of_the_service_and_of_its_stored_version(
     shop: Function, swarm: UpdatableSwarm, options: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
