@@ -31,7 +31,7 @@ from typing import Any, NamedTuple
 
 from funker.names.environments import Environment, Environments
 from funker.names.lookup import FunctionNames
-from funker.protocol.conditions import Condition, causes, message_of
+from funker.protocol.conditions import Condition, message_of
 from funker.protocol.defaults import CATALOGUE_OVERDUE_S
 from funker.protocol.errors import ProtocolError
 from funker.protocol.key_permissions import Key, is_reserved
@@ -426,11 +426,8 @@ def _parse_report(function: str, report: dict[str, Any]) -> dict[str, Any]:
     if scaling is not None and type(scaling) is not dict:
         raise TypeError(f"scaling: {scaling!r}")
     policy = CallPolicy.from_json(report.get("calls", {}))
-    conditions = conditions_from_json(report)
-    if report.get("waits_for_volume"):  # from a reconciler up to release 0.4.0, during `funker up`
-        conditions = causes("volume", "its volume is unavailable")
     return fields | {
-        "conditions": conditions,
+        "conditions": conditions_from_json(report),
         "names": _parse_names(report["names"]),
         "scaling": scaling,
         "policy": policy._replace(timeout_s=fields["timeout_s"]),

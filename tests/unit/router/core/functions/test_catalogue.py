@@ -185,8 +185,8 @@ def test_an_invalid_snapshot_is_refused_and_changes_nothing(body: bytes) -> None
     assert (reports.received_at, reported_fields(reports, "add")["running"]) == (1.0, 1)
 
 
-@pytest.mark.parametrize("fields", [reported(volume="it is gone"), {"waits_for_volume": True}])
-def test_a_function_waits_for_its_volume_with_this_and_the_previous_reconciler(fields) -> None:
+def test_a_function_is_without_its_volume_while_the_reconciler_reports_that() -> None:
+    fields = reported(volume="it is gone")
     reports = ReconcilerReports()
     assert reports.update(snapshot_body(add=ADD | fields), 1.0).without_volume == {"add"}
     assert reports.update(snapshot_body(add=ADD), 2.0).without_volume == set()
