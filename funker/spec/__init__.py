@@ -5,6 +5,7 @@ settings_table      one row per setting: flag, help text, field, variable and la
 policies            autoscaling, when to sleep and wake, retries, schedules and event subscriptions
 attachments         secrets, configs, mounts and networks
 disposable          the label that names the data which replicas may lose
+derived_labels      the internal labels that a deploy with a key sends
 backup_label        the label that says which mounts belong to a backup
 unsaved_databases   the databases that would be deleted with a function's replicas
 resource_limits     ulimits and generic resources

@@ -148,9 +148,13 @@ def is_same(first: FunctionSpec | None, second: FunctionSpec | None) -> bool:
 
 
 def image_identity(spec: FunctionSpec) -> str:
+    return identity_of(spec.image, spec.image_name)
+
+
+def identity_of(image: str, image_name: str) -> str:
     """Return a reference that is equal for images with the same contents."""
     # Rebuilding the same source gives a new image ID but the same tag, so compare tags.
-    return f"sha256:{spec.image_name}" if _CONTENT_TAG.search(spec.image_name) else spec.image
+    return f"sha256:{image_name}" if _CONTENT_TAG.search(image_name) else image
 
 
 def code_of(spec: FunctionSpec) -> str:

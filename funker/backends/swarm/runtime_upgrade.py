@@ -28,7 +28,7 @@ from funker.backends.swarm.services.service_reader import (
 )
 from funker.backends.swarm.services.store import SwarmStore
 from funker.spec import FunctionSpec
-from funker.spec.versions import CODE_LABEL, DeployInfo, code_of, version_from_labels
+from funker.spec.versions import DeployInfo, version_from_labels
 
 
 def upgrade_runtime(
@@ -82,8 +82,7 @@ def _deploy(
     spec = deployment.assign_version(spec, running_version(engine, service), versions, about=about)
     change = ServiceEdit(engine, service)
     desired_spec = change.desired_spec
-    code = code_of(spec_of(service, network_names(engine)))
-    desired_spec["Labels"] |= spec.labels | {CODE_LABEL: code}
+    desired_spec["Labels"] |= spec.labels
     set_image(desired_spec, spec.image, spec.image_name)
     log_rotation.apply(engine, desired_spec)
     spec = spec_of({"Spec": desired_spec}, network_names(engine))

@@ -9,14 +9,13 @@ from collections.abc import Callable, Collection
 from typing import Any
 
 from funker.protocol.key_permissions import covers
-from funker.spec import FunctionConfig, Secret, SpecError, build_variables, check_name
+from funker.spec import FunctionConfig, Secret, SpecError, check_name
+from funker.spec.derived_labels import DERIVED_LABELS
 from funker.spec.environments import LABEL as OWN_NAMES
 from funker.spec.environments import PROJECT_LABEL
 from funker.spec.function import FunctionSettings
 from funker.spec.labels import is_internal_label
 from funker.spec.settings_table import SETTINGS
-from funker.spec.signature import LABEL as SIGNATURE
-from funker.spec.versions import CODE_LABEL
 lazy from funker.project.kept_options import Previous
 lazy from funker.project.setting_items import Item, items_of, with_items
 
@@ -73,12 +72,7 @@ def with_operator_settings(
             )
         preserved[group] = preserved.get(group, policy).model_copy(update={subfield: value})
     for label, text in config.labels.items():
-        is_deployer_label = label.startswith(DEPLOYER_LABEL_PREFIXES) or label in (
-            OWN_NAMES,
-            SIGNATURE,
-            CODE_LABEL,
-            build_variables.LABEL,
-        )
+        is_deployer_label = label.startswith(DEPLOYER_LABEL_PREFIXES) or label in DERIVED_LABELS
         if not is_deployer_label and current.labels.get(label) != text:
             raise SpecError(
                 "labels",

@@ -11,6 +11,7 @@ from funker.backends.swarm.services.service_spec import service_spec
 from funker.migrations import defaults
 from funker.spec import FunctionSpec, canary
 from funker.spec.labels import write_all_policies, write_policies
+from funker.spec.versions import has_same_code
 
 IMAGE = "registry.test/app@sha256:" + "a" * 64
 #: All that the oldest stored specs have in common.
@@ -59,6 +60,14 @@ def test_a_function_with_a_process_for_each_call_goes_on_preloading_after_a_rebu
 
     set_image(service, IMAGE, "app:1")
     assert "FUNKER_PRELOAD=True" in service["TaskTemplate"]["ContainerSpec"]["Env"]
+
+
+def test_a_function_without_a_digest_of_its_source_has_the_same_code_after_each_new_runtime():
+    spec = FunctionSpec(**SPARSE)
+    service = service_spec(spec, SwarmContext(networks={"funker": "n0"}))
+    for digit in "12":
+        set_image(service, f"sha256:{digit * 64}", f"app:{digit}")
+        assert has_same_code(spec_of({"Spec": service}, {"n0": "funker"}), spec)
 
 
 def test_a_label_that_a_function_has_stays():

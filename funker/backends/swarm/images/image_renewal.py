@@ -13,6 +13,7 @@ from funker.backends.swarm.images.function_images import buildx_for, is_too_old
 from funker.backends.swarm.services.service_reader import (
     container_of,
     grace_period_of,
+    image_of,
     is_function,
     stop_settings,
     variables_of,
@@ -26,6 +27,7 @@ from funker.protocol.errors import FunkerError
 from funker.spec import FunctionSpec
 from funker.spec.labels import IMAGE_LABEL, PRELOADS_LABEL
 from funker.spec.replica_env import IMAGE_VARIABLE
+from funker.spec.versions import CODE_LABEL, code_of, identity_of
 
 
 def has_old_runtime(engine: Engine, image: str) -> bool:
@@ -41,7 +43,10 @@ def with_supported_runtime(engine: Engine, spec: FunctionSpec) -> FunctionSpec:
     if not has_old_runtime(engine, spec.image):
         return spec
     renewed = renew_image(engine, spec.name, spec.image)
-    return spec.changed(image=renewed.image, image_name=renewed.image_name) if renewed else spec
+    if renewed is None:
+        return spec
+    labels = spec.labels | {CODE_LABEL: code_of(spec)}
+    return spec.changed(image=renewed.image, image_name=renewed.image_name, labels=labels)
 
 
 def renew_archived(engine: Engine, spec: ServiceSpec) -> None:
@@ -76,9 +81,10 @@ def renew_image(
 
 
 def set_image(spec: ServiceSpec, image: str, image_name: str) -> None:
-    """Edit a service's spec to run an image with the current runtime."""
-    spec["Labels"][IMAGE_LABEL] = image_name
+    """Edit a service's spec to run an image with the same code and the current runtime."""
     container = spec["TaskTemplate"]["ContainerSpec"]
+    spec["Labels"].setdefault(CODE_LABEL, identity_of(container["Image"], image_of({"Spec": spec})))
+    spec["Labels"][IMAGE_LABEL] = image_name
     container["Image"] = image
     variables = variables_of(spec) | {IMAGE_VARIABLE: image}
     if IMAGE_VARIABLE in variables_of(spec):  # a stack file would take the seed away again
