@@ -85,11 +85,6 @@ class Schedule:
         return all(isinstance(entry, _Every) and entry.seconds > seconds for entry in self._parts)
 
 
-def has_aws_syntax(text: str) -> bool:
-    """Whether a valid schedule has an entry in the form `cron(…)`, `rate(…)` or `at(…)`."""
-    return any(_AWS_FORM.match(entry) for entry, _ in zoned_entries(text))
-
-
 def require_unambiguous(text: str) -> None:
     """Raise `SpecError` for a new schedule that probably doesn't run when its author expects."""
     if problems := schedule_warnings(text):
