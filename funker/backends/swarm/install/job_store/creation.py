@@ -29,13 +29,16 @@ from funker.progress_log import report_progress
 
 #: The name of the temporary service that creates the store.
 NAME = "funker-create-jobs"
+#: The reconciler may create a store while `funker up` does. With one name, each would take the
+#: other's service for a leftover, and remove it.
+RECONCILER_NAME = f"{NAME}-reconciler"
 #: The saved setting that identifies the last URL at which a store was created.
 _CREATED = "created_database"
 
 type Specs = Mapping[str, ServiceSpec]
 
 
-def ensure(engine: Engine, specs: Specs) -> Node:
+def ensure(engine: Engine, specs: Specs, *, name: str = NAME) -> Node:
     """Return the store's home. Without one, create a store, unless a node has it already.
 
     `specs` are the controller's, by component.
@@ -48,7 +51,7 @@ def ensure(engine: Engine, specs: Specs) -> Node:
     node = _node_with_store(engine, specs) or _candidates(engine, specs)[0]
     _require_image(engine, jobs, node)
     if not keeps_jobs_in_database(jobs):
-        create(engine, jobs, node)
+        create(engine, jobs, node, name=name)
     component_homes.assign(engine, jobs, [node])
     return node
 
@@ -77,7 +80,9 @@ def replace_lost(engine: Engine, specs: Specs, *, keeps_jobs: bool) -> Node:
     return node
 
 
-def ensure_database(engine: Engine, jobs: ServiceSpec, *, again: bool = False) -> None:
+def ensure_database(
+    engine: Engine, jobs: ServiceSpec, *, again: bool = False, name: str = NAME
+) -> None:
     """Create the tables in PostgreSQL once for each URL, or `again`. Raises `ControllerFailed`."""
     if not (keeps_jobs_in_database(jobs) and (secret := url_secrets.in_use(engine))):
         return
@@ -88,12 +93,17 @@ def ensure_database(engine: Engine, jobs: ServiceSpec, *, again: bool = False) -
             "Secrets": [secret_reference(secret.name, secret.id)],
         }
         node = engine.api.inspect_node(engine.api.info()["Swarm"]["NodeID"])
-        create(engine, jobs, node, access)
+        create(engine, jobs, node, access, name=name)
         saved_settings.save(engine, {_CREATED: identity})
 
 
 def create(
-    engine: Engine, jobs: ServiceSpec, node: Node, database: ContainerSpec | None = None
+    engine: Engine,
+    jobs: ServiceSpec,
+    node: Node,
+    database: ContainerSpec | None = None,
+    *,
+    name: str = NAME,
 ) -> str:
     """Create a store, unless it exists. Return what `funker.jobs.volume` prints.
 
@@ -106,7 +116,7 @@ def create(
     container["Command"] = ["python3", "-m", "funker.jobs.volume"]
     network = NETWORK if database else ""
     outputs = output_of_nodes(
-        engine, NAME, container, [node], labels=jobs["Labels"], network=network
+        engine, name, container, [node], labels=jobs["Labels"], network=network
     )
     output = outputs.get(node["ID"], NodeOutput()).last_line
     if not output.startswith("jobs: "):

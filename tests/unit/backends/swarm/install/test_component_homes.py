@@ -6,12 +6,14 @@ import pytest
 
 from funker import packaged
 from funker.backends.errors import VolumeUnavailable
+from funker.backends.labelled_store import Item
 from funker.backends.swarm.backend import Swarm
 from funker.backends.swarm.install import component_homes, compose, saved_settings
 from funker.backends.swarm.install.address.keeper import keep_volumes
-from funker.backends.swarm.install.job_store import creation
+from funker.backends.swarm.install.job_store import creation, url_secrets
 from funker.backends.swarm.services import components
 from funker.backends.swarm.services.placement import hostname, matching_nodes
+from funker.backends.swarm.temporary_service import global_job_spec
 from funker.backends.swarm.volumes import store
 from funker.backends.swarm.volumes.record import COMPONENT_CONSTRAINTS, COMPONENT_LABELS
 from funker.backends.swarm.volumes.survey import Survey
@@ -65,6 +67,15 @@ def test_a_stack_deploy_gets_its_homes_and_one_job_store(swarm, stack):
     assert [*map(swarm.runs_on, ("jobs", "registry", "caddy"))] == [["one"], ["two"], ["two"]]
     assert store.load(swarm.engine).of_component("jobs").source == f"{stack}_jobs"
     assert swarm.creations() == ["node.id==node-1"]
+
+
+@pytest.mark.parametrize("files", [(), (".postgresql",)])
+def test_the_reconciler_leaves_the_service_with_which_up_creates_a_store(swarm, monkeypatch, files):
+    monkeypatch.setattr(url_secrets, "in_use", lambda _: Item("secret", "funker-store", {}, id="1"))
+    swarm.add(global_job_spec(creation.NAME, SPECS["jobs"]["Labels"], ContainerSpec={}))
+    swarm.deploy(specs_of(*files))
+    assert len(swarm.creations()) == 1
+    assert f"removed {creation.NAME}" not in swarm.changes
 
 
 def test_each_https_node_is_a_home(swarm):
