@@ -81,6 +81,9 @@ jobs:
       - uses: actions/setup-python@v5
         with:
           python-version-file: .python-version
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 26
       - uses: actions/configure-pages@v6
         id: pages
       - run: scripts/site --source-url "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" --tag "$GITHUB_REF_NAME" --site-url "$SITE_URL/"

@@ -2,4 +2,5 @@
 
 pages       the text of each page, with links that work on the site
 navigation  the menu, from the table of contents in docs/README.md
+search      a search that ranks its results, in place of Zensical's
 """
