@@ -118,7 +118,7 @@ functions:
     dev:                          # any settings, only for `funker dev` and `funker run`
       env: {SIZE: "50"}
       inherit: [REGION]           # shared with production
-      drop: [token, tls]          # left out. A copy must name all that production has
+      drop: [token, tls]          # left out. Each of production's needs a value, `inherit` or `drop`
     secrets:
       - token                     # mounted at /run/secrets/token
       - {source: db-url, type: env, target: DATABASE_URL}   # as a variable
