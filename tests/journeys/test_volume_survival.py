@@ -1,7 +1,6 @@
 """An app's records outlast an upgrade, faults of its node, prunes and killed moves."""
 
 import contextlib
-import functools
 
 import pytest
 
@@ -22,7 +21,11 @@ def test_every_acknowledged_record_stays_and_no_request_sees_an_empty_volume(sha
         shared_lab.swarm(nodes=3) as cluster,
         contextlib.closing(VolumeLab(cluster, tmp_path)) as lab,
     ):
-        old = functools.partial(releases.funker, release, lab.environ)
+
+        def old(*words):
+            # That release has no `--reset`: each of its deploys starts from the defaults.
+            return releases.funker(release, lab.environ, *(w for w in words if w != "--reset"))
+
         writer = Writer(lab, "notes")
         app = lab.words("notes", "notes", "--min=0", "--max=1", "--idle=1h")
         lab.start(old)
