@@ -387,9 +387,11 @@ def find_rolled_back(versions: Sequence[Version], spec: FunctionSpec) -> Version
 def find_rolled_back_code(versions: Sequence[Version], spec: FunctionSpec) -> Version | None:
     """Return a version that was rolled back since the code last changed, and may have this code.
 
-    A source can't be compared with a version whose source is unknown, so that counts, too.
+    A source can't be compared with a version whose source is unknown, so that counts, too. A
+    version with the running code doesn't, because only its settings were rolled back.
     """
-    candidates = [*_rolled_back(versions, has_same_code)]
+    rolled_back = _rolled_back(versions, has_same_code)
+    candidates = [each for each in rolled_back if not has_same_code(each.spec, versions[0].spec)]
     same = [each for each in candidates if has_same_code(each.spec, spec)]
     unknown = [each for each in candidates if _has_source(spec) and not _has_source(each.spec)]
     return next(iter(same + unknown), None)

@@ -137,6 +137,8 @@ REBUILT_WITHOUT_SOURCE = spec(3, labels={CODE_LABEL: code_of(spec(1))})
         pytest.param((GOOD, BAD, "back", built(3, "fixed")), BAD, False, id="after a fix"),
         pytest.param((1, 2, "back"), built(9, "any"), True, id="unknown source"),
         pytest.param((1, 2, "back", REBUILT_WITHOUT_SOURCE), GOOD, True, id="unknown, rebuilt"),
+        pytest.param((1, spec(1, timeout=1), "back"), GOOD, False, id="unknown, but it still runs"),
+        pytest.param((1, 2, spec(2, timeout=1), "back"), GOOD, False, id="unknown, rolled back to"),
         pytest.param((1, 2, "back", 3), built(9, "any"), False, id="unknown, but replaced"),
     ],
 )
