@@ -164,7 +164,7 @@ def test_a_component_that_crashes_is_rolled_back_with_those_before_it(
     assert run.ok("call", "add", "x=2").stdout == "3\n"
 
 
-def test_a_failed_move_to_postgresql_returns_to_the_jobs_in_the_volume(
+def test_a_failed_change_to_postgresql_keeps_the_jobs_in_the_volume(
     run: Funker, manager: docker.DockerClient
 ) -> None:
     job = run.ok("submit", "add", "--delay", "1h").stdout.strip()
@@ -175,7 +175,7 @@ def test_a_failed_move_to_postgresql_returns_to_the_jobs_in_the_volume(
     assert state(manager) == before
     failed = run("up", "--new-jobs", env={"FUNKER_STORE": no_server}, timeout=300)
     assert failed.code == 125, failed
-    assert ROLLED_BACK in " ".join(failed.stderr.split())
+    assert "the job store can't be created in PostgreSQL" in " ".join(failed.stderr.split())
     assert state(manager) == before
     assert job in run.ok("jobs", "ls", "-o", "name").stdout
 
@@ -224,6 +224,7 @@ def test_one_of_two_gateways_always_responds_during_updates(
         assert failed.code == 125, failed
         assert "funker_gateway keeps exiting" in failed.stderr
         assert "serving http://" not in failed.stderr  # the output of the healthy gateways
+        assert ROLLED_BACK in " ".join(failed.stderr.split()), failed
         assert state(manager) == before
         run.ok("up", "--image", slow, timeout=300)
     assert load.refused_s == 0
