@@ -13,8 +13,7 @@ from funker.backends.swarm.rollout.preflight import remove_abandoned_preflights
 from funker.backends.swarm.services import function_keys
 from funker.backends.swarm.services.placement import hostname, is_down
 from funker.backends.swarm.snapshot import SwarmSnapshot
-from funker.backends.swarm.temporary_service import remove_ended_commands
-from funker.backends.swarm.volumes import survey
+from funker.backends.swarm.temporary_service import remove_abandoned_jobs, remove_ended_commands
 from funker.backends.swarm.volumes.keeper import Keeper
 from funker.backends.swarm.volumes.rule import Homes
 from funker.protocol.conditions import Condition
@@ -90,7 +89,7 @@ class Cleanup:
         engine, services = self._engine, snapshot.services
         remove_abandoned_preflights(engine, services)
         remove_ended_commands(engine, services)
-        survey.remove_abandoned(engine, services)
+        remove_abandoned_jobs(engine, services)
         function_keys.remove_unused(engine, snapshot.functions, _UNUSED_KEY_MIN_AGE_S)
         if pruning_job.remove_if_finished(engine, services) and snapshot.now >= self._next_prune_at:
             pruning_job.start(engine)

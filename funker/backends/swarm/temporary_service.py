@@ -7,6 +7,7 @@ secret. A task on the node can report them.
 from __future__ import annotations
 
 import contextlib
+import secrets
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple, Unpack
@@ -28,6 +29,7 @@ from funker.backends.swarm.services import logs
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.log_rotation import LOG_DRIVER
 from funker.backends.swarm.services.network import STACK, STACK_LABEL
+from funker.backends.swarm.services.placement import eligible_nodes
 from funker.backends.swarm.services.service_reader import (
     is_function,
     labels_of,
@@ -58,6 +60,8 @@ MANUAL_BACKUP = "funker-backup"
 SCHEDULED_BACKUP = "funker-scheduled-backup"
 #: How long a command may take to read the result of its task, and to remove the service.
 RESULT_TIMEOUT_S = 10.0
+_JOB_KIND = "volumes"
+_JOB_TIMEOUT_S = 60.0
 
 
 def runs_once(engine: Engine, service: Service) -> bool:
@@ -280,3 +284,34 @@ def output_of_nodes(
     # A global job repeats a failed task despite its restart policy, so a node can have several.
     errors = {node_by_task[task["ID"]]: error_of(task) for task in tasks if error_of(task)}
     return {node_id: NodeOutput(lines[node_id], errors.get(node_id, "")) for node_id in lines}
+
+
+def run_job(
+    engine: Engine,
+    container: ContainerSpec,
+    nodes: Sequence[Node],
+    *,
+    timeout_s: float = _JOB_TIMEOUT_S,
+    network: str = "",
+) -> dict[str, NodeOutput]:
+    """Run a container once on each available one of these nodes. Return its output by node ID.
+
+    Each job has a name of its own, so commands and the reconciler may run one at the same time.
+    `timeout_s` may be up to `PROGRESS_TIMEOUT_S`.
+    """
+    if not (nodes := eligible_nodes({}, nodes)):
+        return {}
+    name = f"{NODE_JOB_NAME}-{_JOB_KIND}-{secrets.token_hex(4)}"
+    labels = {STACK_LABEL: STACK, NODE_JOB_LABEL: _JOB_KIND}
+    return output_of_nodes(
+        engine, name, container, nodes, labels=labels, timeout_s=timeout_s, network=network
+    )
+
+
+def remove_abandoned_jobs(engine: Engine, services: Iterable[Service]) -> None:
+    """Remove the services of `run_job` that a killed command has left."""
+    for service in services:
+        age_s = time.time() - unix_time(service["CreatedAt"])
+        is_old = age_s > PROGRESS_TIMEOUT_S + _JOB_TIMEOUT_S
+        if is_old and labels_of(service).get(NODE_JOB_LABEL) == _JOB_KIND:
+            Services(engine).remove(service, wait=False)

@@ -39,10 +39,10 @@ from funker.backends.swarm.services.tasks import (
     is_wanted,
     state_of,
 )
+from funker.backends.swarm.temporary_service import run_job
 from funker.backends.swarm.volumes import guard
 from funker.backends.swarm.volumes.record import key_of
 from funker.backends.swarm.volumes.store import MOVE_LABEL
-from funker.backends.swarm.volumes.survey import run_job
 from funker.backup import job_snapshot
 from funker.backup.streams import chunks_of, file_of
 from funker.backup.volumes import packing, unpacking

@@ -4,27 +4,18 @@ from __future__ import annotations
 
 import functools
 import json
-import secrets
-import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from typing import Any, Literal
 
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import ContainerSpec, MountSpec, Node, Service
 from funker.backends.swarm.services import components
 from funker.backends.swarm.services.function_services import Services
-from funker.backends.swarm.services.network import STACK, STACK_LABEL
 from funker.backends.swarm.services.placement import eligible_nodes
-from funker.backends.swarm.services.service_reader import container_of, labels_of, unix_time
+from funker.backends.swarm.services.service_reader import container_of
 from funker.backends.swarm.services.service_spec import NO_HEALTH_CHECK
 from funker.backends.swarm.services.tasks import is_running
-from funker.backends.swarm.temporary_service import (
-    NODE_JOB_LABEL,
-    NODE_JOB_NAME,
-    NodeOutput,
-    container_like,
-    output_of_nodes,
-)
+from funker.backends.swarm.temporary_service import NodeOutput, container_like, run_job
 from funker.backends.swarm.volumes import guard
 from funker.backends.swarm.volumes.driver import Driver
 
@@ -32,8 +23,6 @@ Content = Literal["missing", "empty", "files"]
 #: As for `docker ps --filter`.
 ContainerFilters = dict[str, list[str]]
 
-_JOB_KIND = "volumes"
-_TIMEOUT_S = 60.0
 #: Prints each volume with the containers outside of the swarm that can write to it, and then `end`.
 _LIST = """
 import docker, json
@@ -173,22 +162,3 @@ class Survey:
         template = container_of(self._reconciler)
         job: ContainerSpec = {"Command": ["python3", "-c", *program], "Mounts": template["Mounts"]}
         return run_job(self._engine, container_like(template) | job, nodes)
-
-
-def run_job(
-    engine: Engine, container: ContainerSpec, nodes: Sequence[Node]
-) -> dict[str, NodeOutput]:
-    """Run a container once on each available one of these nodes. Return its output by node ID."""
-    if not (nodes := eligible_nodes({}, nodes)):
-        return {}
-    name = f"{NODE_JOB_NAME}-{_JOB_KIND}-{secrets.token_hex(4)}"
-    labels = {STACK_LABEL: STACK, NODE_JOB_LABEL: _JOB_KIND}
-    return output_of_nodes(engine, name, container, nodes, labels=labels, timeout_s=_TIMEOUT_S)
-
-
-def remove_abandoned(engine: Engine, services: Iterable[Service]) -> None:
-    """Remove those of the services that a killed command has left."""
-    for service in services:
-        is_old = time.time() > unix_time(service["CreatedAt"]) + 3 * _TIMEOUT_S
-        if is_old and labels_of(service).get(NODE_JOB_LABEL) == _JOB_KIND:
-            Services(engine).remove(service, wait=False)

@@ -56,9 +56,9 @@ def keep_volumes(engine: Engine, controller: Mapping[str, Service]) -> None:
             count = desired_replicas(spec) if homes.shares_certificates(spec) else 1
             component_homes.fill(engine, spec, count or 1)
         elif specs.keys() >= {"reconciler", "router"} and not component_homes.current(engine, spec):
-            creation.ensure(engine, specs, name=creation.RECONCILER_NAME)
+            creation.ensure(engine, specs)
     if "jobs" in specs:
-        creation.ensure_database(engine, specs["jobs"], name=creation.RECONCILER_NAME)
+        creation.ensure_database(engine, specs["jobs"])
 
 
 def gateway_addresses(engine: Engine) -> list[str]:

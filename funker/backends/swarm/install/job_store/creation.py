@@ -16,10 +16,11 @@ from funker.backends.swarm.services.components import keeps_jobs_in_database
 from funker.backends.swarm.services.network import NETWORK
 from funker.backends.swarm.services.placement import REGISTRY_HINT, eligible_nodes, hostname
 from funker.backends.swarm.services.service_reader import container_of
+from funker.backends.swarm.services.tasks import PROGRESS_TIMEOUT_S
 from funker.backends.swarm.temporary_service import (
     NodeOutput,
     container_like,
-    output_of_nodes,
+    run_job,
     secret_reference,
 )
 from funker.backends.swarm.volumes import store
@@ -27,18 +28,13 @@ from funker.backends.swarm.volumes.rule import Homes
 from funker.backends.swarm.volumes.survey import Survey
 from funker.progress_log import report_progress
 
-#: The name of the temporary service that creates the store.
-NAME = "funker-create-jobs"
-#: The reconciler may create a store while `funker up` does. With one name, each would take the
-#: other's service for a leftover, and remove it.
-RECONCILER_NAME = f"{NAME}-reconciler"
 #: The saved setting that identifies the last URL at which a store was created.
 _CREATED = "created_database"
 
 type Specs = Mapping[str, ServiceSpec]
 
 
-def ensure(engine: Engine, specs: Specs, *, name: str = NAME) -> Node:
+def ensure(engine: Engine, specs: Specs) -> Node:
     """Return the store's home. Without one, create a store, unless a node has it already.
 
     `specs` are the controller's, by component.
@@ -51,7 +47,7 @@ def ensure(engine: Engine, specs: Specs, *, name: str = NAME) -> Node:
     node = _node_with_store(engine, specs) or _candidates(engine, specs)[0]
     _require_image(engine, jobs, node)
     if not keeps_jobs_in_database(jobs):
-        create(engine, jobs, node, name=name)
+        create(engine, jobs, node)
     component_homes.assign(engine, jobs, [node])
     return node
 
@@ -80,9 +76,7 @@ def replace_lost(engine: Engine, specs: Specs, *, keeps_jobs: bool) -> Node:
     return node
 
 
-def ensure_database(
-    engine: Engine, jobs: ServiceSpec, *, again: bool = False, name: str = NAME
-) -> None:
+def ensure_database(engine: Engine, jobs: ServiceSpec, *, again: bool = False) -> None:
     """Create the tables in PostgreSQL once for each URL, or `again`. Raises `ControllerFailed`."""
     if not (keeps_jobs_in_database(jobs) and (secret := url_secrets.in_use(engine))):
         return
@@ -93,17 +87,12 @@ def ensure_database(
             "Secrets": [secret_reference(secret.name, secret.id)],
         }
         node = engine.api.inspect_node(engine.api.info()["Swarm"]["NodeID"])
-        create(engine, jobs, node, access, name=name)
+        create(engine, jobs, node, access)
         saved_settings.save(engine, {_CREATED: identity})
 
 
 def create(
-    engine: Engine,
-    jobs: ServiceSpec,
-    node: Node,
-    database: ContainerSpec | None = None,
-    *,
-    name: str = NAME,
+    engine: Engine, jobs: ServiceSpec, node: Node, database: ContainerSpec | None = None
 ) -> str:
     """Create a store, unless it exists. Return what `funker.jobs.volume` prints.
 
@@ -115,9 +104,7 @@ def create(
     container = container_like(template) | (database or {"Mounts": template["Mounts"]})
     container["Command"] = ["python3", "-m", "funker.jobs.volume"]
     network = NETWORK if database else ""
-    outputs = output_of_nodes(
-        engine, name, container, [node], labels=jobs["Labels"], network=network
-    )
+    outputs = run_job(engine, container, [node], timeout_s=PROGRESS_TIMEOUT_S, network=network)
     output = outputs.get(node["ID"], NodeOutput()).last_line
     if not output.startswith("jobs: "):
         raise ControllerFailed(

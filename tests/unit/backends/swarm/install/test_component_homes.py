@@ -13,7 +13,6 @@ from funker.backends.swarm.install.address.keeper import keep_volumes
 from funker.backends.swarm.install.job_store import creation, url_secrets
 from funker.backends.swarm.services import components
 from funker.backends.swarm.services.placement import hostname, matching_nodes
-from funker.backends.swarm.temporary_service import global_job_spec
 from funker.backends.swarm.volumes import store
 from funker.backends.swarm.volumes.record import COMPONENT_CONSTRAINTS, COMPONENT_LABELS
 from funker.backends.swarm.volumes.survey import Survey
@@ -47,8 +46,9 @@ class ControllerSwarm(FakeSwarm):
     def creations(self):
         """Return the constraints of the services that have created a job store."""
         specs = (each for each in self.changes if isinstance(each, dict))
-        own = (spec for spec in specs if spec["Name"].startswith(creation.NAME))
-        return [spec["TaskTemplate"]["Placement"]["Constraints"][0] for spec in own]
+        tasks = (spec["TaskTemplate"] for spec in specs)
+        own = (t for t in tasks if "funker.jobs.volume" in t["ContainerSpec"].get("Command", ()))
+        return [task["Placement"]["Constraints"][0] for task in own]
 
 
 @pytest.fixture
@@ -72,10 +72,13 @@ def test_a_stack_deploy_gets_its_homes_and_one_job_store(swarm, stack):
 @pytest.mark.parametrize("files", [(), (".postgresql",)])
 def test_the_reconciler_leaves_the_service_with_which_up_creates_a_store(swarm, monkeypatch, files):
     monkeypatch.setattr(url_secrets, "in_use", lambda _: Item("secret", "funker-store", {}, id="1"))
-    swarm.add(global_job_spec(creation.NAME, SPECS["jobs"]["Labels"], ContainerSpec={}))
+    creation.create(swarm.engine, SPECS["jobs"], swarm.nodes[0])
+    of_up = swarm.changes[0]
+    swarm.changes.clear()
+    swarm.add(of_up)
     swarm.deploy(specs_of(*files))
     assert len(swarm.creations()) == 1
-    assert f"removed {creation.NAME}" not in swarm.changes
+    assert f"removed {of_up['Name']}" not in swarm.changes
 
 
 def test_each_https_node_is_a_home(swarm):

@@ -11,7 +11,7 @@ import contextlib
 import json
 import secrets
 from collections.abc import Callable, Iterator
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -30,6 +30,8 @@ from funker.backends.swarm.services.network import STACK_LABEL
 from funker.backends.swarm.services.node_images import has_image
 from funker.backends.swarm.services.service_settings import SwarmContext
 from funker.backends.swarm.services.service_spec import service_spec
+from funker.backends.swarm.services.tasks import PROGRESS_TIMEOUT_S
+from funker.backends.swarm.temporary_service import remove_abandoned_jobs
 from funker.migrations.swarm import controller as migration
 from funker.protocol.messages import Pong
 from funker.spec import FunctionSpec
@@ -107,7 +109,7 @@ CASES: dict[str, Callable[[FakeSwarm], object]] = {
         swarm.engine, IMAGE, {"node-2"}, labels=LABELS
     ),
     "funker-port": lambda swarm: service_writer.check_port(swarm.engine, gateway()),
-    "funker-create-jobs": create_job_store,
+    "funker-storage-volumes-0001": create_job_store,
     "funker-first-keys": read_first_key,
     "funker-prune": prune,
 }
@@ -141,9 +143,7 @@ def test_the_service_matches_its_golden_file_and_is_removed(name: str, swarm: Fa
     assert not swarm.configs
 
 
-@pytest.mark.parametrize(
-    "name", ["funker-pull", "funker-port", "funker-create-jobs", "funker-first-keys"]
-)
+@pytest.mark.parametrize("name", ["funker-pull", "funker-port", "funker-first-keys"])
 def test_a_command_removes_what_a_killed_one_has_left(name: str, swarm: FakeSwarm) -> None:
     swarm.add(RECORD[name])
     CASES[name](swarm)
@@ -161,6 +161,16 @@ def test_what_a_killed_deploy_has_left_is_removed(
     else:
         preflight.remove_preflights(swarm.engine, "add")
     assert swarm.changes == [f"removed {name}"]
+
+
+@pytest.mark.parametrize("is_old", [True, False])
+def test_the_reconciler_removes_a_job_once_no_command_can_wait_for_it(is_old, swarm) -> None:
+    swarm.add(RECORD["funker-storage-volumes-0001"])
+    (service,) = swarm.services.values()
+    age = timedelta(seconds=PROGRESS_TIMEOUT_S * (2 if is_old else 1))
+    service["CreatedAt"] = (datetime.now(UTC) - age).isoformat()
+    remove_abandoned_jobs(swarm.engine, swarm.engine.api.services())
+    assert bool(swarm.services) != is_old
 
 
 @pytest.mark.parametrize("name", CASES)
