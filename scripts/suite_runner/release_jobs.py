@@ -77,6 +77,7 @@ ON_THE_NEXT_ENGINE = ("-k", "promise or test_builder.py or test_disks.py or test
 #: Programs start as users start them, because the forks of `tests/warm_python.py` hide bad imports.
 LOWEST_VERSIONS = "FUNKER_VENV_VERSIONS=lowest FUNKER_TEST_NEW_INTERPRETERS=1"
 SOAK = f"scripts/day --release --evidence {OUTPUT_DIRECTORY}/soak"
+TUNED = " ".join(f"{name}={value}" for name, value in plan.ENGINE_TUNING.items())
 
 JOBS = {
     job.name: job
@@ -89,6 +90,6 @@ JOBS = {
         # With `CI`, a test fails without its tool, and isn't skipped. This tier starts no engine.
         Job("lowest-versions", script=f"env CI=true {LOWEST_VERSIONS} scripts/test"),
         Job("soak-local", script=f"{SOAK}-local --backend local"),
-        Job("soak-swarm", script=f"{SOAK}-swarm --short --backend swarm --nodes 3"),
+        Job("soak-swarm", script=f"env {TUNED} {SOAK}-swarm --short --backend swarm --nodes 3"),
     )
 }
