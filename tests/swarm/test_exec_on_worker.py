@@ -151,7 +151,7 @@ def test_an_image_of_a_web_server_needs_no_python_of_its_own(cli, cluster, tmp_p
 @pytest.mark.parametrize(
     "step",
     [
-        pytest.param("RUN ln -s /bin/false /usr/local/sbin/python3", id="another python3"),
+        pytest.param("RUN install -D /bin/false /usr/local/sbin/python3", id="another python3"),
         pytest.param(f"RUN rm {REPLICA_LAUNCHER}\nENV FUNKER_SETS_SECRETS=", id="no launcher"),
     ],
 )
