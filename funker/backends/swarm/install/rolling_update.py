@@ -30,6 +30,7 @@ from funker.backends.swarm.services.service_reader import (
     container_of,
     desired_replicas,
 )
+from funker.backends.swarm.services.tasks import is_running
 from funker.backends.swarm.temporary_service import poll_tasks
 from funker.progress_log import report_progress
 
@@ -85,7 +86,11 @@ def prepare(engine: Engine, specs: Mapping[str, ServiceSpec], before: Sequence[S
             eligible = eligible_nodes(spec["TaskTemplate"], nodes)
             targets.setdefault(image, set()).update(node["ID"] for node in eligible)
     for image, node_ids in targets.items():
-        image_distribution.pull_on_nodes(engine, image, node_ids, labels={STACK_LABEL: STACK})
+        _pull(engine, image, node_ids)
+
+
+def _pull(engine: Engine, image: str, node_ids: Collection[str]) -> None:
+    image_distribution.pull_on_nodes(engine, image, node_ids, labels={STACK_LABEL: STACK})
 
 
 def _check_nodes(
@@ -211,11 +216,14 @@ class RollingUpdate:
         if component == "caddy" and homes.shares_certificates(spec):
             certificate_copies.wait(self._engine)
         step = _Step(service=service, spec=spec)
+        tasks, nodes = self._services.tasks(service), self._engine.api.nodes()
         if component in node_affinity.COMPONENTS:
-            tasks = self._services.tasks(service)
-            nodes = self._engine.api.nodes()
             step.nodes = node_affinity.choose(spec, tasks, nodes, port_conflicts)
             step.previous_nodes = node_affinity.choose(service["Spec"], tasks, nodes, ())
+        # Any node may have lost the image, and the swarm finds out only after it stops a replica.
+        targets = step.nodes or [node["ID"] for node in eligible_nodes(spec["TaskTemplate"], nodes)]
+        in_use = {task["NodeID"] for task in tasks if is_running(task)}
+        _pull(self._engine, container_of({"Spec": spec})["Image"], {*targets} - in_use)
         step.is_awaited = component != "jobs" or diagnosis.problem(self._engine) is None
         report_progress(f"updating the service {spec['Name']}")
         self._steps.append(step)

@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+import contextlib
 from typing import Any
 
 import pytest
 
 from funker import packaged
-from funker.backends.swarm.install import compose, node_affinity
-from funker.backends.swarm.install.rolling_update import ORDER
+from funker.backends.errors import ImageMissing
+from funker.backends.swarm.install import component_update, compose, node_affinity
+from funker.backends.swarm.install.rolling_update import ORDER, RollingUpdate
 from funker.backends.swarm.install.update_progress import progress
 from funker.backends.swarm.services.service_reader import constraints_of
+from tests.unit.backends.swarm.fake_swarm import FakeSwarm
 
 FILES = ("compose.yaml", "compose.http.yaml", "compose.https.yaml", "compose.https-nodes.yaml")
 PORT_IN_USE = "no suitable node (host-mode port already in use on 2 nodes)"
@@ -149,3 +152,31 @@ def test_a_port_that_a_stopping_gateway_still_holds_is_no_failure(node, error, k
     failed |= {"ID": "replacement", "Status": {"State": "failed", "Err": error}}
     state = progress(specs()["gateway"], [failed], nodes())
     assert state.failures(initial, keeps_ports=keeps_ports) == [failed] * counts
+
+
+@pytest.mark.parametrize(
+    ("component", "second_node", "is_updated"),
+    [
+        ("reconciler", "complete", True),
+        ("reconciler", "rejected", False),
+        ("anchor", "rejected", False),
+        ("gateway", "rejected", True),  # it stays on its node
+    ],
+)
+def test_no_replica_stops_unless_the_nodes_that_may_run_the_next_have_the_image(
+    component, second_node, is_updated, monkeypatch
+):
+    updated = []
+    monkeypatch.setattr(component_update, "update", lambda *arguments: updated.append(arguments))
+    image = "registry.test/funker@sha256:" + "a" * 64
+    old, new = specs(image)[component], specs(image)[component]
+    new["TaskTemplate"]["ContainerSpec"]["Env"].append("FUNKER_LOG_LEVEL=debug")
+    with contextlib.closing(FakeSwarm()) as swarm:
+        for node in swarm.nodes:
+            node["Spec"]["Role"] = "manager"
+        swarm.add(old)
+        swarm.task_overrides = {"node-2": (second_node, "No such image")}
+        refusal = pytest.raises(ImageMissing, match="two can't pull")
+        with contextlib.nullcontext() if is_updated else refusal:
+            RollingUpdate(swarm.engine).apply([new], {})
+    assert bool(updated) == is_updated
