@@ -19,6 +19,7 @@ from funker.backends.swarm.images import node_exclusion
 from funker.backends.swarm.services import node_images
 from funker.backends.swarm.services.exclusion_label import label_of
 from funker.backends.swarm.services.function_services import Services
+from funker.backends.swarm.services.network import STACK, STACK_LABEL
 from funker.backends.swarm.services.placement import hostname, node_state
 from funker.backends.swarm.services.tasks import error_of, state_of
 from funker.backends.swarm.temporary_service import (
@@ -129,9 +130,7 @@ def pull_for_function(
     return result
 
 
-def pull_on_nodes(
-    engine: Engine, image: str, node_ids: Collection[str], *, labels: Mapping[str, str]
-) -> None:
+def pull_on_nodes(engine: Engine, image: str, node_ids: Collection[str]) -> None:
     """Pull an image of the controller on these nodes, and wait for all of them that stay up.
 
     Raises `ImageMissing`. Skips a local image (one without a digest), whose only node has it
@@ -141,6 +140,7 @@ def pull_on_nodes(
         return
     nodes = [node for node in engine.api.nodes() if node["ID"] in node_ids]
     report_progress(f"pulling {image.partition('@')[0]} on {_names(nodes)}")
+    labels = {STACK_LABEL: STACK}
     result = _pull(engine, _PULL_SERVICE, image, node_ids, labels=labels, timeout_s=PULL_TIMEOUT_S)
     problems = dict.fromkeys(result.unfinished, f"no result after {PULL_TIMEOUT_S:g}s")
     problems |= result.failed
@@ -149,7 +149,7 @@ def pull_on_nodes(
         raise ImageMissing(
             f"{failed} can't pull {image}: {next(iter(problems.values()))}",
             hint="Check that the image is in its registry, that the nodes reach and trust the "
-            "registry, and `docker login`. The controller runs as before.",
+            "registry, and `docker login`. Or drain the nodes that can't pull it.",
         )
 
 

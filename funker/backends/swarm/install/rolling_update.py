@@ -16,14 +16,13 @@ from typing import Self
 from funker.backends.errors import BackendError, ControllerFailed, NoNodeFits
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Node, Service, ServiceSpec, Task
-from funker.backends.swarm.images import image_distribution
+from funker.backends.swarm.images.image_distribution import pull_on_nodes
 from funker.backends.swarm.install import component_homes, component_update, node_affinity
 from funker.backends.swarm.install.address import certificate_copies, gateway_return, homes
 from funker.backends.swarm.install.job_store import diagnosis
 from funker.backends.swarm.install.service_writer import check_owners, plan_change
 from funker.backends.swarm.services import components
 from funker.backends.swarm.services.function_services import Services
-from funker.backends.swarm.services.network import STACK, STACK_LABEL
 from funker.backends.swarm.services.placement import eligible_nodes, hostname
 from funker.backends.swarm.services.service_reader import (
     constraints_of,
@@ -86,11 +85,7 @@ def prepare(engine: Engine, specs: Mapping[str, ServiceSpec], before: Sequence[S
             eligible = eligible_nodes(spec["TaskTemplate"], nodes)
             targets.setdefault(image, set()).update(node["ID"] for node in eligible)
     for image, node_ids in targets.items():
-        _pull(engine, image, node_ids)
-
-
-def _pull(engine: Engine, image: str, node_ids: Collection[str]) -> None:
-    image_distribution.pull_on_nodes(engine, image, node_ids, labels={STACK_LABEL: STACK})
+        pull_on_nodes(engine, image, node_ids)
 
 
 def _check_nodes(
@@ -223,7 +218,7 @@ class RollingUpdate:
         # Any node may have lost the image, and the swarm finds out only after it stops a replica.
         targets = step.nodes or [node["ID"] for node in eligible_nodes(spec["TaskTemplate"], nodes)]
         in_use = {task["NodeID"] for task in tasks if is_running(task)}
-        _pull(self._engine, container_of({"Spec": spec})["Image"], {*targets} - in_use)
+        pull_on_nodes(self._engine, container_of({"Spec": spec})["Image"], {*targets} - in_use)
         step.is_awaited = component != "jobs" or diagnosis.problem(self._engine) is None
         report_progress(f"updating the service {spec['Name']}")
         self._steps.append(step)

@@ -105,9 +105,7 @@ LOADED_REPLICA = SimpleNamespace(ping=lambda _: Pong(number=0, state="idle"), cl
 CASES: dict[str, Callable[[FakeSwarm], object]] = {
     "add-trial-0001": lambda swarm: preflight.run_preflight(swarm.engine, function()),
     "funker-reach-0001": lambda swarm: image_distribution.distribute(swarm.engine, function()),
-    "funker-pull": lambda swarm: image_distribution.pull_on_nodes(
-        swarm.engine, IMAGE, {"node-2"}, labels=LABELS
-    ),
+    "funker-pull": lambda swarm: image_distribution.pull_on_nodes(swarm.engine, IMAGE, {"node-2"}),
     "funker-port": lambda swarm: service_writer.check_port(swarm.engine, gateway()),
     "funker-storage-volumes-0001": create_job_store,
     "funker-first-keys": read_first_key,
@@ -223,9 +221,9 @@ def test_a_deploy_leaves_a_slow_node_to_the_reconciler(swarm: FakeSwarm) -> None
 
 def test_a_node_that_can_t_pull_an_image_is_an_error(swarm: FakeSwarm) -> None:
     swarm.task_overrides = {"node-2": ("rejected", "No such image: add")}
-    image_distribution.pull_on_nodes(swarm.engine, IMAGE, {"node-1"}, labels=LABELS)
+    image_distribution.pull_on_nodes(swarm.engine, IMAGE, {"node-1"})
     with pytest.raises(ImageMissing, match=f"two can't pull {IMAGE}: No such image"):
-        image_distribution.pull_on_nodes(swarm.engine, IMAGE, {"node-1", "node-2"}, labels=LABELS)
+        image_distribution.pull_on_nodes(swarm.engine, IMAGE, {"node-1", "node-2"})
     assert not swarm.services
 
 
