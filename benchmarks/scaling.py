@@ -31,8 +31,6 @@ REPLICAS = 8
 POLICY = ScalePolicy(min=1, max=20)
 #: Seconds between two queries of the function's status.
 POLL_INTERVAL_S = 0.5
-#: The number of calls that the router remembers for each function.
-REMEMBERED = 200
 
 
 @dataclass(frozen=True)
@@ -43,7 +41,7 @@ class Run:
     scaled: bool
     arrivals: list[float]
     succeeded: int
-    #: Milliseconds that each call waited in the queue.
+    #: Milliseconds that each call waited in the queue. The router remembers only the last 200.
     queued_ms: list[float]
     times: list[float]
     wanted: list[int]
@@ -94,7 +92,7 @@ def run_load(
     arguments = (rig.full_name(name), shape, rate, seconds)
     with polling_status(rig, name) as samples:
         result = rig.run("arrivals.py", *arguments, router=rig.controller)
-    records = rig.run("query.py", "calls", rig.full_name(name), REMEMBERED, router=rig.controller)
+    records = rig.calls(name)
     rig.remove(name)
     samples = [(at - result["began"], status) for at, status in samples if at >= result["began"]]
     return Run(

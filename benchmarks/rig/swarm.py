@@ -233,6 +233,11 @@ class Rig:
         with self._backend.controller() as connection:
             return self._status(connection, name)
 
+    def calls(self, name: str) -> Any:
+        """Return the controller's records of a function's calls, which callers' keys can't read."""
+        with self._backend.controller() as connection:
+            return connection.query("calls", function=self.full_name(name))
+
     @contextlib.contextmanager
     def watching(self, name: str) -> Iterator[Callable[[], FunctionStatus]]:
         """Yield a function that returns this status, over one lasting connection."""
