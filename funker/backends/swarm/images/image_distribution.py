@@ -149,7 +149,7 @@ def pull_on_nodes(engine: Engine, image: str, node_ids: Collection[str]) -> None
         raise ImageMissing(
             f"{failed} can't pull {image}: {next(iter(problems.values()))}",
             hint="Check that the image is in its registry, that the nodes reach and trust the "
-            "registry, and `docker login`. Or drain the nodes that can't pull it.",
+            "registry, and `docker login`. If other nodes can pull it, you can also drain these.",
         )
 
 
