@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 
 from funker.admin import jobs_admin_api
 from funker.admin.jobs_admin_api import WaitingPlace, WaitingPlaces
-from funker.backends.errors import DeployFailed, NameTaken
+from funker.backends.errors import BackendError, DeployFailed, NameTaken
 from funker.backends.interfaces.combined import ReplayBackend, RolloutBackend
 from funker.backends.interfaces.commands import CommandRunner
 from funker.backends.interfaces.connections import Connector
@@ -33,8 +33,8 @@ MAX_PLACES = 20
 REPLAY_LIMIT_S = 90.0
 #: Additional time for starting the process, which may have to pull the image.
 _START_LIMIT_S = 60.0
-#: How long the job service may take to list the places.
-_QUERY_LIMIT_S = 5.0
+#: How long the job service may take to list the places. A workflow's deploy depends on the reply.
+_QUERY_LIMIT_S, _WORKFLOW_QUERY_LIMIT_S = 5.0, 30.0
 
 _PATCH_ADVICE = 'Put the change under `if funker.patched("NAME")`, or `patched` in JavaScript.'
 
@@ -49,6 +49,8 @@ class Findings(NamedTuple):
     #: A message for each reason why jobs are broken or unverified.
     problems: tuple[str, ...] = ()
     has_broken_jobs: bool = False
+    #: Whether an error has prevented the check, so that another attempt may give verdicts.
+    has_failed: bool = False
 
 
 #: Replays the jobs with these IDs, and returns their verdicts. Raises `FunkerError`.
@@ -74,8 +76,9 @@ def check_replays(
 def check_deploy(
     backend: RolloutBackend, spec: FunctionSpec, before: FunctionSpec | None, *, obstacle: str = ""
 ) -> tuple[str, ...]:
-    """Raise `DeployFailed` if the version breaks a job, and return warnings of unverified ones.
+    """Return warnings of the jobs whose replay is inconclusive.
 
+    Raises `DeployFailed` if the version breaks a job, and `BackendError` if the check fails.
     A new function is checked, too, because a removed one may have left jobs.
     """
     if before is not None:
@@ -84,19 +87,22 @@ def check_deploy(
         return ()
     else:
         findings = _check(backend, spec, partial(_replay_in_canary, backend, spec), obstacle)
+    hint = f"{spec.name} was not changed. `--no-replay-check` deploys it all the same."
     if findings.has_broken_jobs:
-        hint = f"{spec.name} was not changed. `--no-replay-check` deploys it all the same."
         raise DeployFailed("\n".join(findings.problems), hint=hint)
+    if findings.has_failed:
+        raise BackendError("\n".join(findings.problems), hint=hint)
     return findings.problems
 
 
 def _check(backend: Connector, spec: FunctionSpec, replay: _Replay, obstacle: str) -> Findings:
     try:
-        waiting = _waiting_places(backend, spec.name)
+        waiting = _waiting_places(backend, spec)
     except FunkerError as error:
-        if not spec.calls.workflow:  # most functions have no workflows
+        if not spec.calls.workflow:  # or an outage of the job service would stop every deploy
             return Findings()
-        return Findings((f"the waiting jobs of {spec.name} can't be checked: {error.message}",))
+        problem = f"the waiting jobs of {spec.name} can't be checked: {error.message}"
+        return Findings((problem,), has_failed=True)
     return _replay_sample(replay, spec, waiting, obstacle)
 
 
@@ -107,10 +113,11 @@ def _behaviour(spec: FunctionSpec) -> object:
     return image_identity(spec), environment(spec), files, covers(spec.may_call, JOBS)
 
 
-def _waiting_places(backend: Connector, function: str) -> WaitingPlaces:
-    request = jobs_admin_api.waiting_places(function)
+def _waiting_places(backend: Connector, spec: FunctionSpec) -> WaitingPlaces:
+    request = jobs_admin_api.waiting_places(spec.name)
+    limit_s = _WORKFLOW_QUERY_LIMIT_S if spec.calls.workflow else _QUERY_LIMIT_S
     with backend.controller() as controller:
-        return request.result(controller.run(request.call(deadline=_QUERY_LIMIT_S)))
+        return request.result(controller.run(request.call(deadline=limit_s)))
 
 
 def _replay_sample(
@@ -123,6 +130,7 @@ def _replay_sample(
     elif not covers(spec.may_call, JOBS):  # the check would still have the old version's grants
         obstacle = f"its `--may-call` doesn't include {JOBS}, which steps need"
     verdicts: Mapping[str, Verdict] = {}
+    has_failed = False
     if not obstacle:
         total = len(waiting["places"])
         jobs = sum(place["jobs"] for place in waiting["places"])
@@ -132,13 +140,13 @@ def _replay_sample(
             verdicts = replay([place["id"] for place in sample])
             obstacle = "the version's runtime is from an earlier release, or can't be started"
         except FunkerError as error:
-            obstacle = error.message
+            obstacle, has_failed = error.message, True
     unknown = Verdict("unknown", obstacle)
     judged = [(place, verdicts.get(place["id"], unknown)) for place in sample]
     for note in coverage(spec.name, waiting, judged):
         report_note(note)
     has_broken_jobs = any(verdict.result == "diverged" for _, verdict in judged)
-    return Findings(tuple(describe(spec.name, judged)), has_broken_jobs)
+    return Findings(tuple(describe(spec.name, judged)), has_broken_jobs, has_failed)
 
 
 def _replay_in_canary(

@@ -7,8 +7,9 @@ import json
 
 import pytest
 
-from funker.backends.errors import BackendError, DeployFailed, NoController
+from funker.backends.errors import BackendError, DeployFailed, NoController, NoNodeFits
 from funker.deploy import replay_check
+from funker.deploy.rollout_steps import PERMANENT_ERRORS
 from funker.progress_log import progress_handler
 from funker.protocol.messages import Result
 from funker.spec import FunctionSpec
@@ -18,7 +19,7 @@ NEW = OLD.changed(image="sha256:b")
 
 
 class FakeBackend:
-    """Has `places` with one job each, or no controller if that is None."""
+    """Has `places` with one job each, or no controller if that is None, or raises it."""
 
     def __init__(self, places, output="", *, is_complete=True):
         self.places, self.output, self.is_complete = places, output, is_complete
@@ -31,7 +32,9 @@ class FakeBackend:
         return contextlib.nullcontext(self)
 
     def run(self, call):
-        assert call.deadline_ms == 5000
+        self.deadline_ms = call.deadline_ms
+        if isinstance(self.places, Exception):
+            raise self.places
         place = {"jobs": 1, "waits_for": "ok", "is_running": False}
         places = [{"id": f"job{n}", **place} for n in range(self.places)]
         waiting = {"places": places, "is_complete": self.is_complete, "jobs": len(places)}
@@ -62,26 +65,45 @@ def test_without_waiting_jobs_a_deploy_makes_at_most_one_query(spec, before, que
     assert (backend.queries, backend.replayed) == (queries, [])
 
 
-def test_without_a_job_service_a_workflow_gets_a_warning():
-    assert replay_check.check_deploy(FakeBackend(None), NEW, OLD) == ()
-    workflow = NEW.changed(calls={"workflow": True})
-    (warning,) = replay_check.check_deploy(FakeBackend(None), workflow, OLD)
-    assert "can't be checked: there is no controller" in warning
+WORKFLOW = NEW.changed(calls={"workflow": True})
+TIMEOUT = BackendError("timed out")
+
+
+@pytest.mark.parametrize("places", [None, TIMEOUT])
+def test_only_a_workflow_needs_the_job_service(places):
+    assert replay_check.check_deploy(FakeBackend(places), NEW, OLD) == ()
+
+
+@pytest.mark.parametrize(("spec", "deadline_ms"), [(NEW, 5_000), (WORKFLOW, 30_000)])
+def test_a_workflow_waits_longer_for_the_job_service(spec, deadline_ms):
+    replay_check.check_deploy(backend := FakeBackend(0), spec, OLD)
+    assert backend.deadline_ms == deadline_ms
 
 
 @pytest.mark.parametrize(
-    ("output", "reason"),
+    ("spec", "backend", "problem"),
     [
-        ("python3: No module named funker_runtime.replay_check", "an earlier release"),
-        (BackendError("no node fits"), "no node fits"),
+        (WORKFLOW, FakeBackend(None), "can't be checked: there is no controller"),
+        (WORKFLOW, FakeBackend(TIMEOUT), "can't be checked: timed out"),
+        (WORKFLOW, FakeBackend(1, TIMEOUT), "unverified for 1 job"),
+        (NEW, FakeBackend(1, NoNodeFits("no node fits")), "no node fits"),
     ],
 )
-def test_a_sample_without_verdicts_is_unverified(output, reason):
+def test_an_error_in_the_check_fails_a_deploy_but_not_a_rollback(spec, backend, problem):
+    with pytest.raises(BackendError, match=problem) as raised:
+        replay_check.check_deploy(backend, spec, OLD)
+    assert "--no-replay-check" in raised.value.hint
+    assert not isinstance(raised.value, PERMANENT_ERRORS), "a promotion has to try again"
+    assert replay_check.check_replays(backend, spec, OLD).problems == (raised.value.message,)
+
+
+def test_a_sample_without_verdicts_is_unverified():
+    output = "python3: No module named funker_runtime.replay_check"
     backend = FakeBackend(replay_check.MAX_PLACES + 5, output)
     (warning,) = replay_check.check_deploy(backend, NEW, OLD)
     assert len(backend.replayed) == replay_check.MAX_PLACES
     assert "is unverified for 20 jobs of order that wait for 'ok' (such as job0)" in warning
-    assert reason in warning
+    assert "an earlier release" in warning
 
 
 def verdicts(*results):
