@@ -234,6 +234,7 @@ def abort(change):
         _, stderr = command.communicate(timeout=WAIT_TIMEOUT_S)
         assert (command.returncode, b"canary aborted" in stderr) == (1, True), stderr
         assert (b"the narrower access stays" in stderr) == (change.old == "wide")
+        assert f"{app.name} updated".encode() not in stderr
         app.until_settled(1, is_wide=False)
     assert canary_of(app.name) not in change.platform.backend.deployed()
     assert [version.number for version in change.platform.backend.versions(app.name)] == [3, 2, 1]

@@ -47,8 +47,9 @@ class Report:
                 exit_codes.CHANGES_PENDING if self._has_changes else exit_codes.OK
             )
         if self.is_single:
-            for result in self._results or ():
-                self._show_next_steps(result)
+            if not (self.request.canary_weight and self._code):  # or the new version is gone again
+                for result in self._results or ():
+                    self._show_next_steps(result)
         elif self._results is None:
             self._show_results([])
             output.note("nothing was deployed")
