@@ -200,8 +200,9 @@ OPTIONS = (
     Equivalent("--env -e --build-env-vars --set-build-env-vars", "--build-arg"),
     Equivalent(
         "--no-cache --force-rebuild",
-        "Builds always use the cache. `--pull` fetches newer base images, and "
-        "`docker builder prune` empties the cache.",
+        "An unchanged source isn't built again. For a clean build with BuildKit, run "
+        "`docker builder prune --all` and change a source file. `--pull` fetches newer base "
+        "images.",
     ),
     Equivalent("--build", "A changed source is always built.", _FUNCTION_COMMANDS),
     Equivalent("--push", "Push with `funker push NAME --registry HOST`.", "build"),

@@ -82,7 +82,7 @@ def parse_command_lines(sentence):
         ("deploy --domain a", "Did you mean --http-host?"),
         ("deploy --env_file a", "Did you mean --env-file?"),
         ("deploy --reserve 1", "Did you mean --reserve-cpu or --reserve-memory?"),
-        ("deploy --no-cache", "`docker builder prune`"),
+        ("deploy --no-cache", "`docker builder prune --all` and change a source file"),
         ("up --domain a", "Did you mean --dashboard-host?"),
         ("up -p 80", "Did you mean --http?"),
         ("up -d", "always runs in the background"),
