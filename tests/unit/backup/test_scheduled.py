@@ -30,6 +30,7 @@ from funker.progress_log import progress_handler
 from funker.protocol.status import RouterStatus
 from funker.spec import SpecError
 from funker.telemetry.controller_conditions import diagnose_controller
+from tests.effort import combinations
 
 HOUR = 3600
 DAY = 24 * HOUR
@@ -221,12 +222,13 @@ def test_the_last_archive_with_a_volume_stays_while_later_ones_lack_it(
     assert [report.kind for report in controller.scheduler.conditions()] == ["last_backup"]
 
 
-@pytest.mark.parametrize("is_listed", [True, False], ids=["volume", "local job store"])
-@pytest.mark.parametrize("empty_days", [0, 3])
-@pytest.mark.parametrize("event", ["", "clock", "destination"])
-def test_the_last_archive_with_data_that_was_given_up_stays(
-    controller, empty_days, is_listed, event
-):
+@pytest.mark.parametrize(
+    ("data", "empty_days", "event"),
+    combinations(["volume", "local job store"], [0, 3], ["", "clock", "destination"]),
+)
+def test_the_last_archive_with_data_that_was_given_up_stays(controller, data, empty_days, event):
+    is_listed = data == "volume"
+
     def run(days, *, failed=None, given_up_at=None):
         volumes = [SavedVolume(name="data", member="data/0", size=1)] * (is_listed and not failed)
         summary = Summary(

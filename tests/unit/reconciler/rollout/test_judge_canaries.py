@@ -15,6 +15,7 @@ from funker.spec import FunctionSpec
 from funker.spec.canary import CANARY_TIMEOUT_S, PROMOTION_CALLS, as_canary
 from funker.spec.labels import write_policies
 from funker.spec.rollout import RolloutRecord
+from tests.effort import combinations
 from tests.unit.version_history import History
 
 ADD = FunctionSpec(name="add", image="sha256:1")
@@ -138,11 +139,11 @@ def test_calls_from_before_an_upgrade_do_not_vouch_for_the_share_of_4xx_response
 
 
 @pytest.mark.parametrize(
-    ("kind", "at_least"), [("faults", 38), ("client_errors", 50), ("unanswered", 50)]
+    ("kind", "share", "failure_rate"),
+    combinations(["faults", "client_errors", "unanswered"], [0.1, 0.5, 0.9], [0.05, 0.2, 0.5]),
 )
-@pytest.mark.parametrize("share", [0.1, 0.5, 0.9])
-@pytest.mark.parametrize("failure_rate", [0.05, 0.2, 0.5])
-def test_an_equally_good_version_is_promoted(share, failure_rate, kind, at_least):
+def test_an_equally_good_version_is_promoted(share, failure_rate, kind):
+    at_least = 38 if kind == "faults" else 50
     rng = random.Random(1)
 
     def decision():
