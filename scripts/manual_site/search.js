@@ -10,7 +10,7 @@ const STOP_WORDS = new Set(
   when where which while why with you your`.split(/\s+/),
 );
 /** Matches HTML's tags and entities, too, so that their letters aren't taken for words. */
-const WORD_OR_MARKUP = /<[^>]*>|&#?\w+;|(?<word>[\p{L}\p{N}]+)/gu;
+const WORD_OR_MARKUP = /<[^>]*>|&#?\w+;|(?<word>[\p{L}\p{N}_]+)/gu;
 
 let search;
 
@@ -28,14 +28,18 @@ self.onmessage = async ({ data: { type, data } }) => {
 async function createSearch(sections) {
   const { default: MiniSearch } = await import("./minisearch.js");
   const { stemmer } = await import("./stemmer.js");
-  const termOf = (word) => (STOP_WORDS.has(word.toLowerCase()) ? null : stemmer(word));
+  // A name such as FUNKER_MAX_BODY counts as its parts, and as a whole, which is much rarer.
+  const termsOf = (word) =>
+    [...new Set([...word.split("_"), word])]
+      .filter((part) => part && !STOP_WORDS.has(part.toLowerCase()))
+      .map(stemmer);
   const documents = sections.map(({ title, path, text }, id) => {
     return { id, title, path: path.join(" "), text };
   });
   const index = new MiniSearch({
     fields: ["title", "path", "text"],
     tokenize: (html) => wordsOf(html).map((word) => word[0]),
-    processTerm: termOf,
+    processTerm: termsOf,
     searchOptions: {
       boost: { title: 2 },
       // The reader may still be typing the last word.
@@ -47,7 +51,7 @@ async function createSearch(sections) {
   /** Returns the places that Zensical marks. It begins an excerpt at the first. */
   function matchOf(field, { id, terms }) {
     const ranges = wordsOf(documents[id][field])
-      .filter(([word]) => terms.includes(termOf(word)))
+      .filter(([word]) => termsOf(word).some((term) => terms.includes(term)))
       .map(({ 0: word, index: start }) => ({ start, end: start + word.length, value: word.length }));
     return { field, value: { highlight: { ranges } } };
   }

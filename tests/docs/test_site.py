@@ -27,6 +27,7 @@ def site():
     [
         pytest.param("cloudflare xyzzy", "Behind Cloudflare", "Cloudflare", id="an unknown word"),
         pytest.param("cloudfl", "Behind Cloudflare", "Cloudflare", id="a word's beginning"),
+        pytest.param("FUNKER_MAX_BODY", "Payload sizes", "body", id="a name"),
         pytest.param(
             "how do I migrate my databases?", "Database migrations", "Database", id="stems"
         ),

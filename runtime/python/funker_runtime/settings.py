@@ -31,7 +31,7 @@ FUNKER_DRAIN_TIMEOUT  how long running calls may go on after SIGTERM (until SIGK
 FUNKER_JAVASCRIPT  the Node.js executable that runs a JavaScript handler
 FUNKER_TIMEOUT    how long a call may run: 500ms, 30s, 5m, 1h (60s)
 FUNKER_MAX_STREAM  how long a web server may pause in the middle of a response (15m)
-FUNKER_LOAD_TIMEOUT  how long the handler may take to load (120s)
+FUNKER_LOAD_TIMEOUT  how long the handler may take to load, or a web server to start (120s)
 FUNKER_MAX_BODY   the maximum size of a request body or result, in bytes (16777216)
 FUNKER_LISTEN     the ZeroMQ endpoint for PINGs, and for direct calls if the replica has no key
                   (`tcp://*:5570` in a container, else `tcp://127.0.0.1:5570`)
