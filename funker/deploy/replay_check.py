@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 
 from funker.admin import jobs_admin_api
 from funker.admin.jobs_admin_api import WaitingPlace, WaitingPlaces
-from funker.backends.errors import BackendError, DeployFailed, NameTaken
+from funker.backends.errors import BackendError, DeployFailed, NameTaken, NoController
 from funker.backends.interfaces.combined import ReplayBackend, RolloutBackend
 from funker.backends.interfaces.commands import CommandRunner
 from funker.backends.interfaces.connections import Connector
@@ -33,8 +33,8 @@ MAX_PLACES = 20
 REPLAY_LIMIT_S = 90.0
 #: Additional time for starting the process, which may have to pull the image.
 _START_LIMIT_S = 60.0
-#: How long the job service may take to list the places. A workflow's deploy depends on the reply.
-_QUERY_LIMIT_S, _WORKFLOW_QUERY_LIMIT_S = 5.0, 30.0
+#: How long the job service may take to list the places.
+_QUERY_LIMIT_S = 30.0
 
 _PATCH_ADVICE = 'Put the change under `if funker.patched("NAME")`, or `patched` in JavaScript.'
 
@@ -70,6 +70,8 @@ def check_replays(
     """
     if before is None or _behaviour(spec) == _behaviour(before):
         return Findings()
+    if not (_has_handler(spec) or _has_handler(before)):
+        return Findings()
     return _check(backend, spec, partial(_replay, backend, spec, before), obstacle)
 
 
@@ -83,7 +85,7 @@ def check_deploy(
     """
     if before is not None:
         findings = check_replays(backend, spec, before, obstacle=obstacle)
-    elif spec.worker:  # it gets no jobs
+    elif not _has_handler(spec):
         return ()
     else:
         findings = _check(backend, spec, partial(_replay_in_canary, backend, spec), obstacle)
@@ -99,11 +101,16 @@ def _check(backend: Connector, spec: FunctionSpec, replay: _Replay, obstacle: st
     try:
         waiting = _waiting_places(backend, spec)
     except FunkerError as error:
-        if not spec.calls.workflow:  # or an outage of the job service would stop every deploy
+        if isinstance(error, NoController) and not backend.has_controller_keys():
             return Findings()
         problem = f"the waiting jobs of {spec.name} can't be checked: {error.message}"
         return Findings((problem,), has_failed=True)
     return _replay_sample(replay, spec, waiting, obstacle)
+
+
+def _has_handler(spec: FunctionSpec) -> bool:
+    """Whether a replay can give a verdict. Others are deployed even if the job service is down."""
+    return not (spec.is_server or spec.worker)
 
 
 def _behaviour(spec: FunctionSpec) -> object:
@@ -115,9 +122,8 @@ def _behaviour(spec: FunctionSpec) -> object:
 
 def _waiting_places(backend: Connector, spec: FunctionSpec) -> WaitingPlaces:
     request = jobs_admin_api.waiting_places(spec.name)
-    limit_s = _WORKFLOW_QUERY_LIMIT_S if spec.calls.workflow else _QUERY_LIMIT_S
     with backend.controller() as controller:
-        return request.result(controller.run(request.call(deadline=limit_s)))
+        return request.result(controller.run(request.call(deadline=_QUERY_LIMIT_S)))
 
 
 def _replay_sample(

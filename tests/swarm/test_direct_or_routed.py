@@ -92,6 +92,12 @@ def test_up_gives_a_key_to_functions_that_were_deployed_without_one(
     assert is_refused(caller, add)
     assert funker.ok("call", add, "x=1", "y=2").stdout == "3\n"
 
+    funker.ok("down", "-y")  # now the function may have jobs, which nothing can list
+    changed = ("deploy", examples / "add", add, *options, "-e", "A=2")
+    assert f"the waiting jobs of {add} can't be checked" in funker(*changed).stderr
+    assert "A=2" not in str(engine.services.get(add).attrs["Spec"])
+    funker.ok(*changed, "--no-replay-check")
+
 
 def test_a_stacks_function_takes_calls_either_from_the_router_or_directly(
     controller_removed,

@@ -51,5 +51,8 @@ class Connector(Protocol):
     def has_controller(self) -> bool:
         """Return whether a controller has been started, even if it isn't responding."""
 
+    def has_controller_keys(self) -> bool:
+        """Return whether the controller's keys exist. `down` keeps them for deployed functions."""
+
     def jobs_problem(self) -> BackendError | None:
         """Return why jobs aren't running although the controller is up, or None if they are."""

@@ -284,6 +284,9 @@ class FakeBackend(StoreBackend):
             raise NoController("no controller is up", hint="`funker up` brings one up.")
         return contextlib.nullcontext(self.router)
 
+    def has_controller_keys(self) -> bool:
+        return False
+
     def gateways(self) -> list[str]:
         return [address] if (address := self.gateway()) else []
 

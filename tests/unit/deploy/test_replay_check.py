@@ -21,9 +21,10 @@ NEW = OLD.changed(image="sha256:b")
 class FakeBackend:
     """Has `places` with one job each, or no controller if that is None, or raises it."""
 
-    def __init__(self, places, output="", *, is_complete=True):
+    def __init__(self, places, output="", *, is_complete=True, has_keys=True):
         self.places, self.output, self.is_complete = places, output, is_complete
         self.queries, self.replayed = 0, []
+        self.has_controller_keys = lambda: has_keys
 
     def controller(self):
         self.queries += 1
@@ -32,7 +33,6 @@ class FakeBackend:
         return contextlib.nullcontext(self)
 
     def run(self, call):
-        self.deadline_ms = call.deadline_ms
         if isinstance(self.places, Exception):
             raise self.places
         place = {"jobs": 1, "waits_for": "ok", "is_running": False}
@@ -66,27 +66,39 @@ def test_without_waiting_jobs_a_deploy_makes_at_most_one_query(spec, before, que
 
 
 WORKFLOW = NEW.changed(calls={"workflow": True})
+SERVER = NEW.changed(port=80, isolation="none")
+WORKER = NEW.changed(worker=True, isolation="none")
 TIMEOUT = BackendError("timed out")
 
 
-@pytest.mark.parametrize("places", [None, TIMEOUT])
-def test_only_a_workflow_needs_the_job_service(places):
-    assert replay_check.check_deploy(FakeBackend(places), NEW, OLD) == ()
+@pytest.mark.parametrize("is_new", [False, True])
+@pytest.mark.parametrize("spec", [SERVER, WORKER])
+def test_what_has_no_handler_needs_no_job_service(spec, is_new):
+    before = None if is_new else spec.changed(image="sha256:a")
+    assert replay_check.check_deploy(backend := FakeBackend(TIMEOUT), spec, before) == ()
+    assert backend.queries == 0
 
 
-@pytest.mark.parametrize(("spec", "deadline_ms"), [(NEW, 5_000), (WORKFLOW, 30_000)])
-def test_a_workflow_waits_longer_for_the_job_service(spec, deadline_ms):
-    replay_check.check_deploy(backend := FakeBackend(0), spec, OLD)
-    assert backend.deadline_ms == deadline_ms
+@pytest.mark.parametrize("before", [OLD, None])
+@pytest.mark.parametrize("spec", [NEW, WORKFLOW])
+def test_a_swarm_without_the_controllers_keys_has_no_jobs(spec, before):
+    assert replay_check.check_deploy(FakeBackend(None, has_keys=False), spec, before) == ()
 
 
+def test_a_new_function_needs_the_job_service_because_a_removed_one_may_have_left_jobs():
+    with pytest.raises(BackendError, match="can't be checked: timed out"):
+        replay_check.check_deploy(FakeBackend(TIMEOUT), NEW, None)
+
+
+@pytest.mark.parametrize("spec", [NEW, WORKFLOW, SERVER])
 @pytest.mark.parametrize(
-    ("spec", "backend", "problem"),
+    ("backend", "problem"),
     [
-        (WORKFLOW, FakeBackend(None), "can't be checked: there is no controller"),
-        (WORKFLOW, FakeBackend(TIMEOUT), "can't be checked: timed out"),
-        (WORKFLOW, FakeBackend(1, TIMEOUT), "unverified for 1 job"),
-        (NEW, FakeBackend(1, NoNodeFits("no node fits")), "no node fits"),
+        (FakeBackend(None), "can't be checked: there is no controller"),
+        (FakeBackend(TIMEOUT), "can't be checked: timed out"),
+        (FakeBackend(TIMEOUT, has_keys=False), "can't be checked: timed out"),
+        (FakeBackend(1, TIMEOUT), "unverified for 1 job"),
+        (FakeBackend(1, NoNodeFits("no node fits")), "no node fits"),
     ],
 )
 def test_an_error_in_the_check_fails_a_deploy_but_not_a_rollback(spec, backend, problem):
