@@ -116,6 +116,9 @@ class FakeBackend:
     def controller(self) -> NoReturn:
         raise NoController("nobody is asked who serves")
 
+    def has_controller_keys(self) -> bool:
+        return False
+
     def deploy(self, spec: FunctionSpec, *, about: DeployInfo, **_: object) -> Deployment:
         self.about = about
         if self.deploy_error is not None:
