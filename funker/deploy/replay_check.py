@@ -105,7 +105,7 @@ def _check(backend: Connector, spec: FunctionSpec, replay: _Replay, obstacle: st
         if isinstance(error, NoController) and not backend.has_controller_keys():
             return Findings()
         problem = f"the waiting jobs of {spec.name} can't be checked: {error.message}"
-        return Findings((problem,), has_failed=True)
+        return Findings((f"{problem}. {error.hint}" if error.hint else problem,), has_failed=True)
     return _replay_sample(replay, spec, waiting, obstacle)
 
 

@@ -29,7 +29,7 @@ class FakeBackend:
     def controller(self):
         self.queries += 1
         if self.places is None:
-            raise NoController("there is no controller")
+            raise NoController("there is no controller", hint="Run `funker up`.")
         return contextlib.nullcontext(self)
 
     def run(self, call):
@@ -94,7 +94,7 @@ def test_a_new_function_needs_the_job_service_because_a_removed_one_may_have_lef
 @pytest.mark.parametrize(
     ("backend", "problem"),
     [
-        (FakeBackend(None), "can't be checked: there is no controller"),
+        (FakeBackend(None), "can't be checked: there is no controller. Run `funker up`"),
         (FakeBackend(TIMEOUT), "can't be checked: timed out"),
         (FakeBackend(TIMEOUT, has_keys=False), "can't be checked: timed out"),
         (FakeBackend(1, TIMEOUT), "unverified for 1 job"),
