@@ -15,6 +15,7 @@ from funker.backends.swarm.backend import Swarm
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.services import components
 from funker.backends.swarm.services.service_spec import CLIENT_SECRET
+from funker.backends.swarm.volumes import store
 from funker.images import controller_image
 from funker.protocol.key_files import ROUTER_NAME
 from tests.image_names import local_image
@@ -97,6 +98,9 @@ def running_controller(
         yield Router(ROUTER_NAME, key, str(secret.id), CLIENT_SECRET)
     finally:
         backend.down()
+        # With the job store's record, later benchmarks couldn't deploy without a controller.
+        if record := store.load(engine).of_component("jobs"):
+            store.remove(engine, record)
 
 
 def _compiled_image(engine: Engine, base: str) -> str:

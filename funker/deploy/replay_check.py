@@ -101,8 +101,7 @@ def _check(backend: Connector, spec: FunctionSpec, replay: _Replay, obstacle: st
     try:
         waiting = _waiting_places(backend, spec)
     except FunkerError as error:
-        # A swarm without the keys has only functions that take direct calls, and those get no jobs.
-        if isinstance(error, NoController) and not backend.has_controller_keys():
+        if isinstance(error, NoController) and not backend.has_job_store():
             return Findings()
         problem = f"the waiting jobs of {spec.name} can't be checked: {error.message}"
         return Findings((f"{problem}. {error.hint}" if error.hint else problem,), has_failed=True)

@@ -87,6 +87,11 @@ def _an_engine_with_a_swarm() -> None:
     pytest.skip(f"no engine to test on: {reason}")
 
 
+@pytest.fixture(scope="module", autouse=True)
+def _no_job_store_without_a_controller(_an_engine_with_a_swarm: None) -> None:
+    kept_controller.forget_job_store()
+
+
 @pytest.fixture(scope="session")
 def engine(_an_engine_with_a_swarm: None) -> Iterator[docker.DockerClient]:
     """A client of the engine under test, which is a manager of its swarm."""

@@ -13,6 +13,9 @@ from collections.abc import Iterator
 
 import pytest
 
+from funker.backends.swarm.engine.client import connect
+from funker.backends.swarm.services import components
+from funker.backends.swarm.volumes import store
 from tests.command_line import Funker
 from tests.ports import free_port
 
@@ -27,6 +30,13 @@ _is_wanted = False
 def before_teardown(next_test: pytest.Item | None) -> None:
     global _is_wanted
     _is_wanted = bool(next_test and next_test.get_closest_marker("controller"))
+
+
+def forget_job_store() -> None:
+    """Remove the record of a stopped controller's job store, so that deploys need no controller."""
+    with contextlib.closing(connect()) as engine:
+        if not components.services(engine) and (record := store.load(engine).of_component("jobs")):
+            store.remove(engine, record)
 
 
 @contextlib.contextmanager

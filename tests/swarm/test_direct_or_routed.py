@@ -10,6 +10,7 @@ import pytest
 from docker import DockerClient
 
 from tests.image_names import local_image
+from tests.swarm import kept_controller
 from tests.swarm.conftest import task_of
 from tests.waiting import until
 
@@ -55,8 +56,9 @@ Names = Callable[..., str]
 
 @pytest.fixture
 def controller_removed(funker) -> Iterator[None]:
-    """Start without a controller and its keys, and remove them. List it before `names`."""
+    """Start without a controller, its keys and a job store. List it before `names`."""
     funker.ok("down", "-y")
+    kept_controller.forget_job_store()
     yield
     funker.ok("down", "-y")
 
@@ -97,6 +99,11 @@ def test_up_gives_a_key_to_functions_that_were_deployed_without_one(
     assert f"the waiting jobs of {add} can't be checked" in funker(*changed).stderr
     assert "A=2" not in str(engine.services.get(add).attrs["Spec"])
     funker.ok(*changed, "--no-replay-check")
+
+    funker.ok("rm", "-y", add)  # its jobs stay, and would resume in a new function of that name
+    assert "removed the secret funker-router-key" in funker.ok("down", "-y").stdout
+    assert f"the waiting jobs of {add} can't be checked" in funker(*changed).stderr
+    assert not engine.services.list(filters={"name": add})
 
 
 def test_a_stacks_function_takes_calls_either_from_the_router_or_directly(

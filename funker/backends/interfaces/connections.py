@@ -51,8 +51,8 @@ class Connector(Protocol):
     def has_controller(self) -> bool:
         """Return whether a controller has been started, even if it isn't responding."""
 
-    def has_controller_keys(self) -> bool:
-        """Return whether the controller's keys exist. `down` keeps them for deployed functions."""
+    def has_job_store(self) -> bool:
+        """Return whether a job store exists. It outlives the controller and all functions."""
 
     def jobs_problem(self) -> BackendError | None:
         """Return why jobs aren't running although the controller is up, or None if they are."""

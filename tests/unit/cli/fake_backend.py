@@ -284,7 +284,7 @@ class FakeBackend(StoreBackend):
             raise NoController("no controller is up", hint="`funker up` brings one up.")
         return contextlib.nullcontext(self.router)
 
-    def has_controller_keys(self) -> bool:
+    def has_job_store(self) -> bool:
         return False
 
     def gateways(self) -> list[str]:

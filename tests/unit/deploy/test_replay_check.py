@@ -21,10 +21,10 @@ NEW = OLD.changed(image="sha256:b")
 class FakeBackend:
     """Has `places` with one job each, or no controller if that is None, or raises it."""
 
-    def __init__(self, places, output="", *, is_complete=True, has_keys=True):
+    def __init__(self, places, output="", *, is_complete=True, has_store=True):
         self.places, self.output, self.is_complete = places, output, is_complete
         self.queries, self.replayed = 0, []
-        self.has_controller_keys = lambda: has_keys
+        self.has_job_store = lambda: has_store
 
     def controller(self):
         self.queries += 1
@@ -81,8 +81,8 @@ def test_what_has_no_handler_needs_no_job_service(spec, is_new):
 
 @pytest.mark.parametrize("before", [OLD, None])
 @pytest.mark.parametrize("spec", [NEW, WORKFLOW])
-def test_a_swarm_without_the_controllers_keys_has_no_jobs(spec, before):
-    assert replay_check.check_deploy(FakeBackend(None, has_keys=False), spec, before) == ()
+def test_without_a_job_store_a_deploy_needs_no_controller(spec, before):
+    assert replay_check.check_deploy(FakeBackend(None, has_store=False), spec, before) == ()
 
 
 def test_a_new_function_needs_the_job_service_because_a_removed_one_may_have_left_jobs():
@@ -96,7 +96,7 @@ def test_a_new_function_needs_the_job_service_because_a_removed_one_may_have_lef
     [
         (FakeBackend(None), "can't be checked: there is no controller. Run `funker up`"),
         (FakeBackend(TIMEOUT), "can't be checked: timed out"),
-        (FakeBackend(TIMEOUT, has_keys=False), "can't be checked: timed out"),
+        (FakeBackend(TIMEOUT, has_store=False), "can't be checked: timed out"),
         (FakeBackend(1, TIMEOUT), "unverified for 1 job"),
         (FakeBackend(1, NoNodeFits("no node fits")), "no node fits"),
     ],

@@ -116,7 +116,7 @@ class FakeBackend:
     def controller(self) -> NoReturn:
         raise NoController("nobody is asked who serves")
 
-    def has_controller_keys(self) -> bool:
+    def has_job_store(self) -> bool:
         return False
 
     def deploy(self, spec: FunctionSpec, *, about: DeployInfo, **_: object) -> Deployment:

@@ -81,6 +81,17 @@ def test_the_reconciler_leaves_the_service_with_which_up_creates_a_store(swarm, 
     assert f"removed {of_up['Name']}" not in swarm.changes
 
 
+@pytest.mark.parametrize("place", [None, "a volume", "a node that has left", "PostgreSQL"])
+def test_a_job_store_is_known_without_a_controller(swarm, monkeypatch, place):
+    if place == "PostgreSQL":
+        monkeypatch.setattr(url_secrets, "in_use", lambda _: Item("secret", "funker-store", {}))
+    elif place:
+        component_homes.assign(swarm.engine, SPECS["jobs"], swarm.nodes[1:])
+    if place == "a node that has left":
+        swarm.nodes.pop()
+    assert Swarm(swarm.engine).has_job_store() == bool(place)
+
+
 def test_each_https_node_is_a_home(swarm):
     swarm.deploy(specs_of(".https-nodes", FUNKER_HTTPS_NODES="2"))
     assert swarm.runs_on("caddy") == ["one", "two"]
