@@ -156,7 +156,8 @@ class FakeBackend(StoreBackend):
         return before, with_replicas(spec, before.replicas if before else None)
 
     def deployed(self) -> dict[str, FunctionSpec]:
-        return {name: without_version_labels(spec) for name, spec in self.specs.items()}
+        present = self.specs.copy()  # other threads may deploy
+        return {name: without_version_labels(spec) for name, spec in present.items()}
 
     def deployed_spec(self, name: str) -> FunctionSpec | None:
         spec = self.specs.get(name)
