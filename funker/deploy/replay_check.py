@@ -43,6 +43,8 @@ class Verdict(NamedTuple):
     #: As in `funker_runtime.replay_check.verdicts`.
     result: str
     reason: str = ""
+    #: What to do about a broken job, unless the reason says it.
+    advice: str = _PATCH_ADVICE
 
 
 class Findings(NamedTuple):
@@ -109,7 +111,7 @@ def _check(backend: Connector, spec: FunctionSpec, replay: _Replay, obstacle: st
 
 
 def _has_handler(spec: FunctionSpec) -> bool:
-    """Whether a replay can give a verdict. Others are deployed even if the job service is down."""
+    """Whether it can take steps. Others are deployed even if the job service is down."""
     return not (spec.is_server or spec.worker)
 
 
@@ -131,6 +133,10 @@ def _replay_sample(
 ) -> Findings:
     if not (sample := waiting["places"][:MAX_PLACES]):
         return Findings()
+    if not _has_handler(spec):
+        broken = Verdict("diverged", "a web app or worker takes no steps", "Give it another name.")
+        problems = describe(spec.name, [(place, broken) for place in waiting["places"]])
+        return Findings(tuple(problems), has_broken_jobs=True)
     if spec.stops_first:
         obstacle = "with `--update-order stop-first`, the new version can't run beside the old one"
     elif not covers(spec.may_call, JOBS):  # the check would still have the old version's grants
@@ -261,7 +267,7 @@ def describe(function: str, judged: Sequence[tuple[WaitingPlace, Verdict]]) -> l
         jobs += f" for {' or '.join(names)}" if names and verb == "wait" else ""
         jobs += f" ({'such as ' if count > 1 else ''}{places[0]['id']})"
         if verdict.result == "diverged":
-            advice = "" if "`patched`" in verdict.reason else f". {_PATCH_ADVICE}"
+            advice = "" if "`patched`" in verdict.reason else f". {verdict.advice}"
             messages.append(f"this version breaks {jobs}: {verdict.reason}{advice}")
         else:
             messages.append(f"this version is unverified for {jobs}: {verdict.reason}")

@@ -11,6 +11,7 @@ import pytest
 
 from tests.backend_cases import on_both_backends
 from tests.journeys.test_steps import call_jobs_api, result, until_job
+from tests.ports import free_port
 from tests.waiting import until
 
 #: The handlers take the items of PLAN in turn. Each step is appended to the file LEDGER, if set.
@@ -71,6 +72,20 @@ async function follow({step, sleep, waitFor, startChild, startChildren, patched}
 }
 
 export default (_, CONTEXT) => follow(CONTEXT)
+"""
+WEB_APP = """
+import http.server, os
+
+class Form(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        self.rfile.read(int(self.headers.get("content-length", 0)))
+        self.send_response(200)
+        self.end_headers()
+        self.wfile.write(b"a form")
+
+    do_POST = do_GET
+
+http.server.HTTPServer(("127.0.0.1", int(os.environ["PORT"])), Form).serve_forever()
 """
 OLD = "reserve charge wait:approved ship"
 ADDED = "reserve charge fraud wait:approved ship"
@@ -489,6 +504,30 @@ def test_a_deploy_after_a_removal_is_checked(platform):
     assert name not in platform.funker.ok("ls", "-q").stdout
     succeeds_quietly(deploy(platform, name, PATCHED))
     approve(platform, order)
+    assert result(platform, order) == "reserve charge ship"
+
+
+@on_both_backends
+def test_a_web_app_does_not_finish_a_workflow(platform):
+    name = "replaced-py"
+    succeeds_quietly(deploy(platform, name, OLD))
+    order = waiting_order(platform, name)
+    (source := platform.sources / "form").mkdir()
+    (source / "form.py").write_text(WEB_APP)
+    options = ("--reset", f"--port={free_port()}", "--command=python3 form.py")
+    refused = platform.funker("deploy", source, name, *options)
+    assert (refused.code, f"breaks 1 job of {name}" in refused.stderr) == (1, True), refused
+
+    platform.funker.ok("rm", "-y", name)
+    platform.funker.ok("deploy", source, name, *options)
+    approve(platform, order)
+    assert "is a web app now" in platform.funker("jobs", "result", order).stderr
+    until_job(platform, order, state="dead")
+    plain = call_jobs_api(platform, do="submit", function=name, value={})["id"]
+    until_job(platform, plain, state="done")
+
+    succeeds_quietly(deploy(platform, name, OLD))
+    platform.funker.ok("jobs", "retry", order)
     assert result(platform, order) == "reserve charge ship"
 
 

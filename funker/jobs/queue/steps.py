@@ -313,6 +313,19 @@ def after_call(
     return ended
 
 
+def after_web_app(store: Store, job: Job, ended: Transition) -> Transition:
+    """Fail a workflow that has resumed in a web app, whose response isn't the workflow's result."""
+    has_steps = any(step.kind for step in of_job(store, job.id, with_results=False))
+    if ended.state != State.DONE or not has_steps:
+        return ended
+    message = (
+        f"the job has steps, but {job.function} is a web app now, which can't continue them. "
+        f"Deploy the workflow again, and run `funker jobs retry {job.id}`"
+    )
+    error = {"code": FunctionError.code, "message": message}
+    return Transition(State.DEAD, failures=job.failures + 1, error=error)
+
+
 def _is_oversized_result(error: Error) -> bool:
     # The code alone would also match an input that is too large.
     return error.code == PayloadTooLarge.code and error.message.startswith("the result has ")

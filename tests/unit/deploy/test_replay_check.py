@@ -79,6 +79,13 @@ def test_what_has_no_handler_needs_no_job_service(spec, is_new):
     assert backend.queries == 0
 
 
+@pytest.mark.parametrize("spec", [SERVER, WORKER])
+def test_what_has_no_handler_breaks_every_waiting_job(spec):
+    assert replay_check.check_deploy(FakeBackend(0), spec, OLD) == ()
+    with pytest.raises(DeployFailed, match=r"breaks 25 jobs .* no steps\. Give it another name"):
+        replay_check.check_deploy(FakeBackend(25), spec, OLD)
+
+
 @pytest.mark.parametrize("before", [OLD, None])
 @pytest.mark.parametrize("spec", [NEW, WORKFLOW])
 def test_without_a_job_store_a_deploy_needs_no_controller(spec, before):
@@ -90,16 +97,21 @@ def test_a_new_function_needs_the_job_service_because_a_removed_one_may_have_lef
         replay_check.check_deploy(FakeBackend(TIMEOUT), NEW, None)
 
 
-@pytest.mark.parametrize("spec", [NEW, WORKFLOW, SERVER])
+QUERY_ERRORS = [
+    (FakeBackend(None), "can't be checked: there is no controller. Run `funker up`"),
+    (FakeBackend(TIMEOUT), "can't be checked: timed out"),
+    (FakeBackend(TIMEOUT, has_store=False), "can't be checked: timed out"),
+]
+REPLAY_ERRORS = [
+    (FakeBackend(1, TIMEOUT), "unverified for 1 job"),
+    (FakeBackend(1, NoNodeFits("no node fits")), "no node fits"),
+]
+
+
 @pytest.mark.parametrize(
-    ("backend", "problem"),
-    [
-        (FakeBackend(None), "can't be checked: there is no controller. Run `funker up`"),
-        (FakeBackend(TIMEOUT), "can't be checked: timed out"),
-        (FakeBackend(TIMEOUT, has_store=False), "can't be checked: timed out"),
-        (FakeBackend(1, TIMEOUT), "unverified for 1 job"),
-        (FakeBackend(1, NoNodeFits("no node fits")), "no node fits"),
-    ],
+    ("spec", "backend", "problem"),
+    [(spec, *case) for spec in (NEW, WORKFLOW) for case in QUERY_ERRORS + REPLAY_ERRORS]
+    + [(SERVER, *case) for case in QUERY_ERRORS],
 )
 def test_an_error_in_the_check_fails_a_deploy_but_not_a_rollback(spec, backend, problem):
     with pytest.raises(BackendError, match=problem) as raised:
